@@ -2,14 +2,14 @@
 
 pub(crate) mod damage;
 pub mod disk;
-pub mod network;
-pub mod panics;
+pub(crate) mod network;
+pub(crate) mod panics;
 
 /// A crash that is due after a number of disk batches.
 #[derive(Clone, Copy, Debug)]
 pub struct CrashPoint {
-    pub batches: u64,
+    pub(crate) batches: u64,
     pub power: bool,
     pub sends: bool,
-    pub down_us: u64,
+    pub(crate) down_us: u64,
 }

@@ -17,7 +17,7 @@ impl Rng {
     }
 
     /// Forks an independent RNG: draws from it do not affect this one.
-    pub fn fork(&mut self, name: u64) -> Rng {
+    pub(crate) fn fork(&mut self, name: u64) -> Rng {
         Rng::new(self.next() ^ mix(name))
     }
 
@@ -33,17 +33,17 @@ impl Rng {
     }
 
     /// True with a chance of `n` in a thousand.
-    pub fn chance_permille(&mut self, n: u64) -> bool {
+    pub(crate) fn chance_permille(&mut self, n: u64) -> bool {
         self.below(1000) < n
     }
 
-    pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
+    pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         &from[self.below(from.len() as u64) as usize]
     }
 
     /// A heavy-tailed number: mostly near `typical`, with each doubling half as likely as the one
     /// before.
-    pub fn heavy_tailed(&mut self, typical: u64) -> u64 {
+    pub(crate) fn heavy_tailed(&mut self, typical: u64) -> u64 {
         let doublings = self.next().leading_zeros().min(6);
         let most = typical.max(1) << doublings.saturating_sub(1);
         self.between(typical / 4, most)

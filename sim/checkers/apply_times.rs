@@ -2,7 +2,7 @@
 
 /// Times at which entries of the log were applied.
 #[derive(Default)]
-pub struct ApplyTimes {
+pub(crate) struct ApplyTimes {
     /// Time at which a member first applied each entry, in microseconds. The entry of index 1 is
     /// the first.
     applied_us: Vec<u64>,
@@ -11,14 +11,14 @@ pub struct ApplyTimes {
 impl ApplyTimes {
     /// Notes the time of new entries. Call it after every turn. `applied`: the highest index that
     /// any member has applied.
-    pub fn observe(&mut self, now_us: u64, applied: u64) {
+    pub(crate) fn observe(&mut self, now_us: u64, applied: u64) {
         if self.applied_us.len() < applied as usize {
             self.applied_us.resize(applied as usize, now_us);
         }
     }
 
     /// The highest index that any member had applied at a time.
-    pub fn applied_index_at(&self, at_us: u64) -> u64 {
+    pub(crate) fn applied_index_at(&self, at_us: u64) -> u64 {
         self.applied_us.partition_point(|applied| *applied <= at_us) as u64
     }
 

@@ -1,18 +1,17 @@
 //! Invariant checkers, one per file.
 
-pub mod bounds;
-pub mod convergence;
-pub mod disks;
-pub mod durability;
-pub mod hash;
-pub mod inspection;
-pub mod lease;
-pub mod linearizable;
+pub(crate) mod bounds;
+pub(crate) mod convergence;
+pub(crate) mod disks;
+pub(crate) mod durability;
+pub(crate) mod hash;
+pub(crate) mod lease;
+pub(crate) mod linearizable;
 #[cfg(madsim)]
 pub(crate) mod queues;
-pub mod raft;
-pub mod revision;
-pub mod state;
-pub mod versions;
-pub mod watch;
-pub mod workloads;
+pub(crate) mod raft;
+pub(crate) mod revision;
+pub(crate) mod state;
+pub(crate) mod versions;
+pub(crate) mod watch;
+pub(crate) mod workloads;

@@ -11,7 +11,7 @@ mod deployment;
 mod entries;
 mod key_limit;
 mod refused_writes;
-mod snapshots;
+pub(crate) mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,6 @@ use crate::event_log::api_coverage;
 use crate::event_log::fault_log::FaultLog;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::workload::rpc::{Request, Response};
-pub(crate) use snapshots::check_database;
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use snapshots::check_forked_database;
 

@@ -11,7 +11,7 @@ use crate::event_log::history::{CheckResult, Op};
 use crate::event_log::watch_history::WatchHistory;
 
 /// History of a run.
-pub struct RunHistory<'a> {
+pub(crate) struct RunHistory<'a> {
     pub ops: &'a [Op],
     pub spans: &'a [WatchHistory],
     /// Spans whose watcher still exists, as indexes of `spans`.
@@ -19,9 +19,9 @@ pub struct RunHistory<'a> {
     pub raft: &'a RaftCheck,
     pub times: &'a ApplyTimes,
     /// How much faster than real time the members' clocks may run, in ppm. `None`: clocks jump.
-    pub drift_ppm: Option<u64>,
+    pub(crate) drift_ppm: Option<u64>,
     /// Revision at which the cluster had converged. `None`: the run ended without waiting for that.
-    pub quiet_revision: Option<i64>,
+    pub(crate) quiet_revision: Option<i64>,
 }
 
 /// The checks that no single response decides. `without_previous` has the indexes of the spans that
@@ -51,7 +51,7 @@ pub(crate) fn check_run(
             let (at_us, _) = span.moments[response];
             model.state(history.times.applied_index_at(at_us)).compacted
         };
-        watch::check_with_compactions(span, model, expectation, compacted_at)?;
+        watch::check(span, model, expectation, compacted_at)?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use crate::event_log::tally::EventCounts;
 /// Result of a case.
 #[derive(Clone, Debug)]
 pub struct CaseResult {
-    pub exit: RunStatus,
+    pub(crate) exit: RunStatus,
     pub stats: Stats,
     pub tally: EventCounts,
     /// The invariant that was violated. `None`: the run passed.

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use crate::cli::args::CaseFlags;
-use crate::cli::command::print_result;
+use crate::cli::command::one::print_result;
 use crate::cli::coverage::with_facts;
 use crate::cli::runner::CaseResult;
 use crate::cluster_tier::run::{Report, run};

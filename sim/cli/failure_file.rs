@@ -23,7 +23,7 @@ pub struct SavedFailure {
     /// Commit of the source that the case failed on.
     pub commit: String,
     /// Hash of the run's trace.
-    pub hash: u64,
+    pub(crate) hash: u64,
     /// The invariant that was violated. `None`: the run passed.
     pub invariant: Option<String>,
 }
@@ -57,7 +57,7 @@ impl SavedFailure {
         Ok(case)
     }
 
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = [MAGIC.as_slice(), &VERSION.to_le_bytes()].concat();
         bytes.extend(bincode::encode_to_vec(self, bincode_config()).expect("memory takes it"));
         bytes

@@ -25,7 +25,7 @@ const MUTANTS_DIR: &str = "planted";
 const TRACED_DIR: &str = "traced";
 
 /// Command that makes `norn-sim` run one case for another `norn-sim`.
-pub const ONE: &str = "one";
+pub(crate) const ONE: &str = "one";
 
 /// CPU time after which a run counts as hung: several times that of the longest seed in a debug
 /// build.
@@ -47,7 +47,7 @@ pub(crate) fn cpu_us(clock: ClockId) -> u64 {
 
 /// A program that runs one case.
 #[derive(Debug)]
-pub struct Launcher {
+pub(crate) struct Launcher {
     program: PathBuf,
     subcommand: Option<&'static str>,
 }
@@ -57,7 +57,7 @@ impl Launcher {
     ///
     /// # Errors
     /// The path of the current executable is unavailable.
-    pub fn own() -> Result<Launcher, String> {
+    pub(crate) fn own() -> Result<Launcher, String> {
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         Ok(Launcher { program, subcommand: Some(ONE) })
     }
@@ -66,7 +66,7 @@ impl Launcher {
     ///
     /// # Errors
     /// Cargo failed or could not be started.
-    pub fn build(with_mutants: bool) -> Result<Launcher, String> {
+    pub(crate) fn build(with_mutants: bool) -> Result<Launcher, String> {
         let (sim, dir) = match with_mutants {
             true => (mutated_sim()?, "madsim-planted"),
             false => (SIM_DIR.into(), "madsim"),
@@ -78,7 +78,7 @@ impl Launcher {
     ///
     /// # Errors
     /// Cargo failed or could not be started.
-    pub fn build_planted_core() -> Result<Launcher, String> {
+    pub(crate) fn build_planted_core() -> Result<Launcher, String> {
         Ok(Launcher {
             subcommand: Some(ONE),
             program: build(&mutated_sim()?, CORE, MUTANTS_DIR, "", &[])?,
@@ -89,12 +89,12 @@ impl Launcher {
     ///
     /// # Errors
     /// Cargo failed or could not be started.
-    pub fn build_traced_core() -> Result<Launcher, String> {
+    pub(crate) fn build_traced_core() -> Result<Launcher, String> {
         let program = build(SIM_DIR.as_ref(), CORE, TRACED_DIR, "", &["raft-trace"])?;
         Ok(Launcher { subcommand: None, program })
     }
 
-    pub fn program(&self) -> &Path {
+    pub(crate) fn program(&self) -> &Path {
         &self.program
     }
 
@@ -102,7 +102,7 @@ impl Launcher {
     ///
     /// # Errors
     /// The program cannot be started, or exited without a result.
-    pub fn run(&self, case: &Case, recording: Option<&Path>) -> Result<CaseResult, String> {
+    pub(crate) fn run(&self, case: &Case, recording: Option<&Path>) -> Result<CaseResult, String> {
         match recording {
             Some(file) => self.run_with(case, &["--recording".as_ref(), file.as_ref()]),
             None => self.run_with(case, &[]),

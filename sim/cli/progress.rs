@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
 const PLAIN_INTERVAL: Duration = Duration::from_secs(30);
 
-pub struct Progress {
+pub(crate) struct Progress {
     count: usize,
     started: Instant,
     is_terminal: bool,
@@ -17,13 +17,13 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub fn new(count: usize) -> Progress {
+    pub(crate) fn new(count: usize) -> Progress {
         let now = Instant::now();
         let is_terminal = std::io::stderr().is_terminal();
         Progress { count, started: now, is_terminal, last: Mutex::new((now, false)) }
     }
 
-    pub fn report(&self, done: usize, failed: usize) {
+    pub(crate) fn report(&self, done: usize, failed: usize) {
         let mut last = self.last.lock().expect("the mutex is not poisoned");
         let every = if self.is_terminal { TERMINAL_INTERVAL } else { PLAIN_INTERVAL };
         if last.0.elapsed() < every {
@@ -39,7 +39,7 @@ impl Progress {
     }
 
     /// Erases the line, so that other output can be printed.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let mut last = self.last.lock().expect("the mutex is not poisoned");
         if std::mem::take(&mut last.1) {
             eprint!("\r\x1b[K");

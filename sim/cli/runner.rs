@@ -63,7 +63,7 @@ impl Runner {
     }
 
     /// Runs a case in another process, whatever its tier.
-    pub fn run_in_subprocess(&self, case: &Case) -> Result<CaseResult, String> {
+    pub(crate) fn run_in_subprocess(&self, case: &Case) -> Result<CaseResult, String> {
         self.launch(case, None)
     }
 

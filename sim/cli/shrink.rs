@@ -16,13 +16,13 @@ use crate::run_plan::reductions::{
 };
 
 /// Limits for the number of runs and for the time.
-pub struct Budget {
+pub(crate) struct Budget {
     runs: usize,
     until: Option<Instant>,
 }
 
 impl Budget {
-    pub fn new(runs: usize, time: Option<Duration>) -> Budget {
+    pub(crate) fn new(runs: usize, time: Option<Duration>) -> Budget {
         Budget { runs, until: time.map(|time| Instant::now() + time) }
     }
 
@@ -35,15 +35,15 @@ impl Budget {
 
 /// Size of a case, to show how much is left.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CaseSize {
+pub(crate) struct CaseSize {
     pub nodes: usize,
     pub clients: usize,
     pub watchers: usize,
     pub keys: u64,
     /// Operations that clients make.
     pub ops: u64,
-    pub faults: usize,
-    pub rates: usize,
+    pub(crate) faults: usize,
+    pub(crate) rates: usize,
     pub safety_us: u64,
 }
 
@@ -62,7 +62,7 @@ impl fmt::Display for CaseSize {
 /// Maximum number of passes. Removing one thing can make another unnecessary.
 const ROUNDS: usize = 4;
 
-pub struct Shrinker<R> {
+pub(crate) struct Shrinker<R> {
     run: R,
     budget: Budget,
     best: Case,
@@ -72,7 +72,7 @@ pub struct Shrinker<R> {
     invariant: String,
     runs: usize,
     /// Whether every step is printed.
-    pub tells: bool,
+    pub(crate) tells: bool,
 }
 
 /// Maximum number of operations for delta debugging. Longer runs are only truncated.
@@ -83,7 +83,7 @@ type ListSelector = fn(&mut Reductions) -> &mut Option<Vec<usize>>;
 impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
     /// # Errors
     /// The case violates no invariant, or cannot be run.
-    pub fn new(case: &Case, budget: Budget, run: R) -> Result<Shrinker<R>, String> {
+    pub(crate) fn new(case: &Case, budget: Budget, run: R) -> Result<Shrinker<R>, String> {
         let ran = run(case)?;
         let Some(invariant) = ran.invariant else {
             return Err(format!(
@@ -105,15 +105,15 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
         })
     }
 
-    pub fn invariant(&self) -> &str {
+    pub(crate) fn invariant(&self) -> &str {
         &self.invariant
     }
 
-    pub fn runs(&self) -> usize {
+    pub(crate) fn runs(&self) -> usize {
         self.runs
     }
 
-    pub fn size(&self) -> CaseSize {
+    pub(crate) fn size(&self) -> CaseSize {
         let options = self.best.options();
         let less = &self.best.less;
         let left = |list: &Option<Vec<usize>>, all: usize| list.as_ref().map_or(all, Vec::len);
@@ -133,7 +133,7 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
 
     /// # Errors
     /// A case cannot be run.
-    pub fn shrink(&mut self) -> Result<Case, String> {
+    pub(crate) fn shrink(&mut self) -> Result<Case, String> {
         // A failure is either in the cluster, or in a component run, which cannot be shrunk.
         let has_cluster = !self.best.less.off.contains(&CLUSTER);
         if !has_cluster || self.attempt(CLUSTER, |less| less.off.push(CLUSTER))? {

@@ -16,7 +16,7 @@ use norn_utl::snapshot::restore::RestoreOptions;
 use super::addresses::peer_url;
 use super::channel::Channel;
 use super::state::{Backup, State, state};
-use crate::checkers::responses::check_database;
+use crate::checkers::responses::snapshots::check_database;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
 

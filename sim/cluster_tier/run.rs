@@ -40,8 +40,8 @@ pub(crate) struct ComponentRuns {
 
 pub(crate) struct Report {
     pub state: Rc<State>,
-    pub effort: SearchStats,
-    pub simulated_us: u64,
+    pub(crate) effort: SearchStats,
+    pub(crate) simulated_us: u64,
 }
 
 /// Runs a seed, in a process that ran none before.

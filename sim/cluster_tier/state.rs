@@ -52,50 +52,50 @@ const EXTRA_MACHINES_MAX: usize = 16;
 #[derive(Default)]
 pub(crate) struct Member {
     /// Its progress after its last turn.
-    pub place: Option<MemberProgress>,
+    pub(crate) place: Option<MemberProgress>,
     /// Its ID in that turn.
     pub id: u64,
     /// The entry of the old cluster whose data a restore has put on its disk, until its first turn.
-    pub restored_index: Option<u64>,
+    pub(crate) restored_index: Option<u64>,
     pub(crate) last_status: Option<MemberStatus>,
     /// Responses that its fullest watch stream has not handed to the connection.
-    pub held_responses: usize,
+    pub(crate) held_responses: usize,
     /// Incremented at every start.
-    pub incarnation: u64,
+    pub(crate) incarnation: u64,
     /// It is in the cluster's membership.
-    pub is_member: bool,
+    pub(crate) is_member: bool,
     pub is_learner: bool,
     /// It was removed, and does not know it yet.
-    pub is_leaving: bool,
+    pub(crate) is_leaving: bool,
     /// It was removed, and never comes back.
-    pub is_retired: bool,
+    pub(crate) is_retired: bool,
     /// It has taken at least one turn.
-    pub was_open: bool,
+    pub(crate) was_open: bool,
     /// A sync failure was injected or it got SIGTERM, so its process may exit.
-    pub may_end: bool,
+    pub(crate) may_end: bool,
     /// The last incarnation that got SIGTERM. A starting member exits only once it has a quorum.
-    pub asked_to_end: Option<u64>,
+    pub(crate) asked_to_end: Option<u64>,
     /// A file on its disk was corrupted: it may stop, but must give no wrong response.
-    pub is_rotten: bool,
+    pub(crate) is_rotten: bool,
     /// It reports a hash that is not its data's, and whether it has ever done so.
-    pub has_false_hash: bool,
-    pub had_false_hash: bool,
+    pub(crate) has_false_hash: bool,
+    pub(crate) had_false_hash: bool,
     /// That file was part of the WAL: it may refuse to start, and is replaced then.
-    pub has_damaged_wal: bool,
+    pub(crate) has_damaged_wal: bool,
     /// It is not started again.
-    pub is_replaced: bool,
+    pub(crate) is_replaced: bool,
     /// Time until which the member is paused.
-    pub still_until_us: u64,
+    pub(crate) still_until_us: u64,
     pub(super) report: MemberReport,
     /// How long each of its turns takes, and until when.
-    pub slow_turns: Option<(u64, u64)>,
+    pub(crate) slow_turns: Option<(u64, u64)>,
     /// Disk batches until it crashes, and how.
-    pub crash_in: Option<CrashPoint>,
+    pub(crate) crash_in: Option<CrashPoint>,
     /// The next startup crashes after this many syncs.
-    pub boot_syncs: u64,
+    pub(crate) boot_syncs: u64,
     /// Time until which its disk completes no write.
-    pub hung_until_us: u64,
-    pub peer_port: u16,
+    pub(crate) hung_until_us: u64,
+    pub(crate) peer_port: u16,
     pub log: Vec<String>,
 }
 
@@ -111,25 +111,25 @@ pub(crate) struct Backup {
 pub(crate) struct Counts {
     pub turns: u64,
     /// Faults drawn, whether or not they were injected.
-    pub faults: usize,
+    pub(crate) faults: usize,
     /// One more than the highest operation number that a client drew, whether or not it was sent.
     pub drawn: usize,
     pub crashes: u64,
-    pub boot_crashes: u64,
+    pub(crate) boot_crashes: u64,
     pub ends: u64,
     pub partitions: u64,
-    pub severed: u64,
+    pub(crate) severed: u64,
     pub(super) full_disks: u64,
-    pub jumps: u64,
-    pub pieces: u64,
+    pub(crate) jumps: u64,
+    pub(crate) pieces: u64,
     pub bytes: u64,
     pub calls: u64,
-    pub joins: u64,
-    pub leaves: u64,
-    pub flipped_bits: u64,
+    pub(crate) joins: u64,
+    pub(crate) leaves: u64,
+    pub(crate) flipped_bits: u64,
     pub replaced: u64,
     /// Chunks of garbage that were sent.
-    pub spoilt: u64,
+    pub(crate) spoilt: u64,
 }
 
 /// An event that a machine reports to the run's main loop.

@@ -66,17 +66,9 @@ impl WatcherMachine {
         }
     }
 
-    /// Returns the request for the next watch. `is_direct`: it is known that this member responds.
-    fn open(&mut self, node: usize, is_direct: bool) -> Bytes {
-        // Otherwise the watch gets an incarnation of its own, so that no per-member invariant
-        // applies.
-        let incarnation = if is_direct {
-            self.state.members.borrow()[node].incarnation
-        } else {
-            u64::MAX - self.state.spans.borrow().len() as u64
-        };
-
-        let request = self.state.in_watch_context(|run| self.role.open(run, node, incarnation, 0));
+    /// Returns the request for the next watch.
+    fn open(&mut self, node: usize) -> Bytes {
+        let request = self.state.in_watch_context(|run| self.role.open(run, node, 0));
         self.state.open.borrow_mut()[self.number] = self.role.span;
         request
     }
@@ -107,7 +99,7 @@ impl WatcherMachine {
         let host = proxy.unwrap_or(node);
         let style = Style::draw(&self.state, host);
         let mut stream = Channel::open_in_style(host, REQUEST_TIMEOUT, style).await?.watch();
-        stream.send(&self.open(node, proxy.is_none()));
+        stream.send(&self.open(node));
 
         let mut is_response_due = true;
         loop {
@@ -140,7 +132,7 @@ impl WatcherMachine {
     /// One watch, until its revisions are compacted or the watcher drops it.
     async fn watch_with_library(&mut self, client: &Client) -> Result<(), Error> {
         use pb::watch_request::RequestUnion::CreateRequest;
-        let request = decode::<pb::WatchRequest>(self.open(0, false)).request_union;
+        let request = decode::<pb::WatchRequest>(self.open(0)).request_union;
         let Some(CreateRequest(request)) = request else { unreachable!("it creates a watch") };
         let mut watch = ResumedWatch::open(client, request).await?;
 

@@ -30,7 +30,7 @@ struct Survivor {
 }
 
 /// Runs the drill with one of these members, which the seed selects.
-pub fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> CheckResult {
+pub(crate) fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> CheckResult {
     let mut rng = Rng::new(seed ^ 0x5265_7363_7565);
     let can_survive = |member: &Member| {
         member.was_open && member.is_member && !member.is_rotten && !member.disk.ignores_sync

@@ -12,19 +12,19 @@ use crate::checkers::monitors::node::MemberMonitors;
 use crate::machine::CrashPoint;
 use crate::machine::disk::SimDisk;
 
-pub struct Member {
+pub(crate) struct Member {
     /// Id in the cluster. 0: not known yet.
     pub id: u64,
     /// Whether the member is an initial member. Others join later.
-    pub is_founder: bool,
+    pub(crate) is_founder: bool,
     /// Whether the member was started before, so that its disk has its state.
-    pub was_open: bool,
+    pub(crate) was_open: bool,
     /// Whether the member belongs to the cluster.
-    pub is_member: bool,
+    pub(crate) is_member: bool,
     /// Whether the member was removed and its machine still runs.
-    pub is_leaving: bool,
+    pub(crate) is_leaving: bool,
     /// Whether the member was removed. It never comes back.
-    pub is_retired: bool,
+    pub(crate) is_retired: bool,
     pub config: Config,
     /// Version of the member's program, as other members see it.
     pub version: (u64, u64),
@@ -32,32 +32,32 @@ pub struct Member {
     pub clock: Clock,
     pub host: Option<Host<SimDisk, SimDisk>>,
     /// Applied index before the current or last turn.
-    pub applied_before: u64,
+    pub(crate) applied_before: u64,
     /// Number that grows with every start and every end of the process.
-    pub incarnation: u64,
+    pub(crate) incarnation: u64,
     /// Time of the next wake-up, in microseconds.
-    pub wake_at: u64,
+    pub(crate) wake_at: u64,
     /// Per disk queue: whether the event that completes its next batch is scheduled.
-    pub disk_armed: [bool; 2],
+    pub(crate) disk_armed: [bool; 2],
     /// Inputs that wait while the process is paused.
-    pub inbox: Vec<NodeInput>,
-    pub paused_until: u64,
+    pub(crate) inbox: Vec<NodeInput>,
+    pub(crate) paused_until: u64,
     /// Whether calls come before all other inputs after the pause.
-    pub calls_first: bool,
+    pub(crate) calls_first: bool,
     /// Whether the member is getting the inputs that waited during a pause.
-    pub is_waking: bool,
+    pub(crate) is_waking: bool,
     /// Whether its disk has bit rot or a misdirected write. The member may refuse to start, or
     /// stop, and is then replaced. It must not give wrong responses.
-    pub is_rotten: bool,
-    pub is_replaced: bool,
+    pub(crate) is_rotten: bool,
+    pub(crate) is_replaced: bool,
     /// Crash that is due at one of the next disk batches.
-    pub crash_in: Option<CrashPoint>,
+    pub(crate) crash_in: Option<CrashPoint>,
     /// Number of syncs after which the next start loses power. 0: it does not.
-    pub boot_syncs: u64,
+    pub(crate) boot_syncs: u64,
     /// Number of the read that fails at the next start. 0: none.
-    pub boot_read: u64,
+    pub(crate) boot_read: u64,
     /// Whether the member may fail, because a sync was made to fail.
-    pub may_fail: bool,
+    pub(crate) may_fail: bool,
 }
 
 impl Member {
@@ -76,19 +76,19 @@ impl Member {
 
 /// A clock with an offset and a rate of its own.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
-    pub offset_ms: u64,
-    pub ppm: i64,
+pub(crate) struct Clock {
+    pub(crate) offset_ms: u64,
+    pub(crate) ppm: i64,
 }
 
 impl Clock {
-    pub fn time_at(self, now_us: u64) -> Time {
+    pub(crate) fn time_at(self, now_us: u64) -> Time {
         let rate = (1_000_000 + self.ppm).cast_unsigned();
         Time::from_ms(self.offset_ms + now_us * rate / 1_000_000_000)
     }
 
     /// Earliest simulated time, in microseconds, at which the clock shows `time`.
-    pub fn sim_time_of(self, time: Time) -> u64 {
+    pub(crate) fn sim_time_of(self, time: Time) -> u64 {
         let rate = (1_000_000 + self.ppm).cast_unsigned();
         (time.ms.saturating_sub(self.offset_ms) * 1_000_000_000).div_ceil(rate)
     }
@@ -96,12 +96,12 @@ impl Clock {
 
 /// Outputs of one turn.
 #[derive(Default)]
-pub struct TurnOutputs {
-    pub sent: Vec<Message>,
+pub(crate) struct TurnOutputs {
+    pub(crate) sent: Vec<Message>,
     pub replies: Vec<(CallId, Result<Bytes, Error>)>,
     pub ranges: Vec<(CallId, LargeRange)>,
     pub watch: Vec<(StreamId, WatchOutput)>,
-    pub export_parts: Vec<(FileName, ExportPart)>,
+    pub(crate) export_parts: Vec<(FileName, ExportPart)>,
     pub events: Vec<NodeEvent>,
 }
 

@@ -1,9 +1,9 @@
 //! A run of the core tier, in one thread: members with disks, clocks and links of their own, under
 //! one queue of events.
 
-pub mod disaster_recovery;
-pub mod member;
+pub(crate) mod disaster_recovery;
+pub(crate) mod member;
 #[cfg(not(target_family = "wasm"))]
 pub mod restored;
 pub mod run;
-pub mod world;
+pub(crate) mod world;

@@ -4,7 +4,6 @@ use crate::checkers::invariants::linearizable::SearchStats;
 use crate::checkers::verdict::{self, RunHistory};
 use crate::components;
 use crate::core_tier::world::{Counts, World};
-use crate::driver::recovery;
 use crate::event_log::history::{CheckResult, Failure, Outcome};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::options::Options;
@@ -14,25 +13,22 @@ use crate::run_plan::reductions::{CLUSTER, KNOBS};
 /// Time in which a recovered cluster must respond to all calls, however much work it has.
 const RESPONSE_TIMEOUT_US: u64 = 300_000_000;
 
-/// Time in which all leases must expire once no client renews them.
-pub const LEASE_EXPIRY_TIMEOUT_US: u64 = recovery::LEASE_EXPIRY_TIMEOUT_US;
-
 pub struct Report {
     pub options: Options,
     pub failure: Option<Failure>,
     pub trace_hash: u64,
     pub records: Option<Vec<crate::event_log::record::TraceRecord>>,
-    pub tally: EventCounts,
-    pub simulated_us: u64,
+    pub(crate) tally: EventCounts,
+    pub(crate) simulated_us: u64,
     pub ops: usize,
     pub drawn: usize,
-    pub unknown: usize,
-    pub terms: usize,
+    pub(crate) unknown: usize,
+    pub(crate) terms: usize,
     pub revision: i64,
-    pub hashes_compared: u64,
-    pub effort: SearchStats,
+    pub(crate) hashes_compared: u64,
+    pub(crate) effort: SearchStats,
     /// Index from which on the log was not known, so that some checks had nothing to compare with.
-    pub lost_at: Option<u64>,
+    pub(crate) lost_at: Option<u64>,
     pub counts: Counts,
 }
 

@@ -37,8 +37,8 @@ pub(crate) struct MemberView {
     /// Index of its machine.
     pub node: usize,
     pub id: u64,
-    pub is_voter: bool,
-    pub incarnation: u64,
+    pub(crate) is_voter: bool,
+    pub(crate) incarnation: u64,
     /// `None`: it does not run.
     pub status: Option<MemberStatus>,
 }

@@ -21,8 +21,7 @@ const VERSION_TIMEOUT_US: u64 = 60_000_000;
 const POLL_INTERVAL_US: u64 = 500_000;
 
 /// Waits until every voter has served a write, and all members have applied the same entries.
-/// Returns the machines that have served.
-pub(crate) async fn wait_until_served(cluster: &mut impl Cluster) -> Result<Vec<usize>, Failure> {
+pub(crate) async fn wait_until_served(cluster: &mut impl Cluster) -> Result<(), Failure> {
     let from_us = cluster.now_us();
     let mut probes = BTreeMap::new();
     let mut served = Vec::new();
@@ -51,7 +50,7 @@ pub(crate) async fn wait_until_served(cluster: &mut impl Cluster) -> Result<Vec<
         }
         convergence::check(&status, CONVERGENCE_US)?;
     }
-    Ok(served)
+    Ok(())
 }
 
 /// How far the members have recovered since `from_us`. `served`: the machines that have served.

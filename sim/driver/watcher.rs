@@ -78,13 +78,7 @@ impl Watcher {
     }
 
     /// Begins the next watch at a member, and returns the request that creates it.
-    pub(crate) fn open(
-        &mut self,
-        run: WatchContext<'_>,
-        node: usize,
-        incarnation: u64,
-        watch_id: i64,
-    ) -> Bytes {
+    pub(crate) fn open(&mut self, run: WatchContext<'_>, node: usize, watch_id: i64) -> Bytes {
         let before = self.span.replace(run.spans.len()).map(|span| &run.spans[span]);
         let watch = draw(run.options, run.model, before, &mut self.rng);
         let options = WatchOptions {
@@ -102,7 +96,7 @@ impl Watcher {
         let event = EventKind::Watch { watcher: self.number, node, start: watch.start };
         run.trace.record(run.moment.0, event);
 
-        run.spans.push(WatchHistory { node, incarnation, ..watch });
+        run.spans.push(WatchHistory { node, ..watch });
         self.partial = None;
         request
     }

@@ -10,9 +10,9 @@ use norn_node::Error;
 use crate::run_plan::overlap::Overlap;
 
 #[derive(Debug, Default)]
-pub struct ApiCoverage {
+pub(crate) struct ApiCoverage {
     /// Requests, each with the name of its message without `Request`.
-    pub requests: BTreeSet<(String, Bytes)>,
+    pub(crate) requests: BTreeSet<(String, Bytes)>,
     pub errors: BTreeSet<String>,
 }
 
@@ -27,11 +27,6 @@ pub(crate) struct Coverage {
 thread_local! {
     /// `None` unless coverage is being collected.
     static COVERAGE: RefCell<Option<Coverage>> = const { RefCell::new(None) };
-}
-
-/// Runs a function, and returns the requests and errors that clients had in the meantime.
-pub fn collect(run: impl FnOnce()) -> ApiCoverage {
-    collect_all(run).api
 }
 
 pub(crate) fn collect_all(run: impl FnOnce()) -> Coverage {

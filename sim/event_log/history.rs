@@ -6,7 +6,7 @@ use norn_proto::{etcdserverpb as pb, mvccpb};
 use crate::event_log::record::CallOutcome;
 
 #[derive(Clone, Debug)]
-pub enum OpRequest {
+pub(crate) enum OpRequest {
     Put {
         key: Bytes,
         value: Bytes,
@@ -52,7 +52,7 @@ pub enum OpRequest {
 }
 
 impl OpRequest {
-    pub fn is_write(&self) -> bool {
+    pub(crate) fn is_write(&self) -> bool {
         !matches!(
             self,
             OpRequest::Get { .. }
@@ -62,7 +62,7 @@ impl OpRequest {
         )
     }
 
-    pub fn is_serializable(&self) -> bool {
+    pub(crate) fn is_serializable(&self) -> bool {
         match self {
             OpRequest::Get { serializable, .. } | OpRequest::Range { serializable, .. } => {
                 *serializable
@@ -74,7 +74,7 @@ impl OpRequest {
     }
 
     /// Values that this operation would write.
-    pub fn values(&self) -> Vec<&Bytes> {
+    pub(crate) fn values(&self) -> Vec<&Bytes> {
         let mut values = Vec::new();
         match self {
             OpRequest::Put { value, .. } | OpRequest::Swap { value, .. } => values.push(value),
@@ -108,7 +108,7 @@ fn collect_put_values<'a>(r: &'a pb::TxnRequest, values: &mut Vec<&'a Bytes>) {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum OpResponse {
+pub(crate) enum OpResponse {
     Done,
     Found(Vec<mvccpb::KeyValue>),
     Deleted(i64),
@@ -123,7 +123,7 @@ pub enum OpResponse {
 
 impl OpResponse {
     /// Whether this response shows that the operation wrote something.
-    pub fn wrote(&self, request: &OpRequest) -> bool {
+    pub(crate) fn wrote(&self, request: &OpRequest) -> bool {
         match self {
             OpResponse::Done => matches!(request, OpRequest::Put { .. }),
             OpResponse::Written(_) => true,
@@ -147,11 +147,11 @@ fn txn_wrote(r: &pb::TxnResponse) -> bool {
 }
 
 #[derive(Clone, Debug)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// There was no response, or the response leaves open whether the operation took effect.
     Unknown,
     /// The operation was rejected. It did not take effect and never will.
-    Refused(String),
+    Refused(#[expect(dead_code, reason = "reports print it")] String),
     Ok {
         revision: i64,
         answer: OpResponse,
@@ -160,7 +160,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// The outcome as a trace event, with the response's revision, or 0 if there is none.
-    pub fn end(&self) -> (CallOutcome, i64) {
+    pub(crate) fn end(&self) -> (CallOutcome, i64) {
         match self {
             Outcome::Unknown => (CallOutcome::Unknown, 0),
             Outcome::Refused(_) => (CallOutcome::Refused, 0),
@@ -170,20 +170,20 @@ impl Outcome {
 }
 
 #[derive(Clone, Debug)]
-pub struct Op {
+pub(crate) struct Op {
     pub client: usize,
     pub node: usize,
-    pub incarnation: u64,
-    pub ask: OpRequest,
+    pub(crate) incarnation: u64,
+    pub(crate) ask: OpRequest,
     /// Time of the call: microseconds, and the event's sequence number, which orders simultaneous
     /// events.
-    pub called: (u64, u64),
-    pub returned: Option<(u64, u64)>,
-    pub outcome: Outcome,
+    pub(crate) called: (u64, u64),
+    pub(crate) returned: Option<(u64, u64)>,
+    pub(crate) outcome: Outcome,
 }
 
 impl Op {
-    pub fn revision(&self) -> Option<i64> {
+    pub(crate) fn revision(&self) -> Option<i64> {
         match self.outcome {
             Outcome::Ok { revision, .. } => Some(revision),
             _ => None,
@@ -209,10 +209,10 @@ impl Failure {
         Failure { invariant, detail: detail.into(), calls: Vec::new(), watch: None }
     }
 
-    pub fn with_ops(mut self, ops: &[&Op]) -> Failure {
+    pub(crate) fn with_ops(mut self, ops: &[&Op]) -> Failure {
         self.calls = ops.iter().map(|op| (op.client, op.called.0)).collect();
         self
     }
 }
 
-pub type CheckResult = Result<(), Failure>;
+pub(crate) type CheckResult = Result<(), Failure>;

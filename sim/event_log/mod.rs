@@ -1,14 +1,14 @@
 //! Tracing: every event of a run, its client history, and the HTML pages and files generated from
 //! them.
 
-pub mod api_coverage;
+pub(crate) mod api_coverage;
 pub(crate) mod difference;
 pub(crate) mod fault_log;
-pub mod history;
-pub mod page;
+pub(crate) mod history;
+pub(crate) mod page;
 pub mod record;
-pub mod recording;
-pub mod report;
+pub(crate) mod recording;
+pub(crate) mod report;
 pub mod tally;
-pub mod trace;
-pub mod watch_history;
+pub(crate) mod trace;
+pub(crate) mod watch_history;

@@ -154,7 +154,7 @@ pub enum CallOutcome {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct NodeStatus {
     pub id: u64,
-    pub role: u8,
+    pub(crate) role: u8,
     pub term: u64,
     /// Id of the leader that it knows. 0: none.
     pub leader: u64,
@@ -164,7 +164,7 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    pub fn from_node<R: Reader>(node: &Node<R>) -> NodeStatus {
+    pub(crate) fn from_node<R: Reader>(node: &Node<R>) -> NodeStatus {
         let raft = node.raft();
         NodeStatus {
             id: node.id(),
@@ -177,7 +177,7 @@ impl NodeStatus {
         }
     }
 
-    pub fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Role {
         const ROLES: [Role; 4] =
             [Role::Follower, Role::PreCandidate, Role::Candidate, Role::Leader];
         ROLES.get(usize::from(self.role)).copied().unwrap_or_default()
@@ -209,7 +209,13 @@ pub struct TraceRecord {
 
 impl EventKind {
     /// The event for a sent message. For a snapshot, the index is the snapshot's.
-    pub fn sent(id: u64, from: usize, to: usize, message: &Message, copies: u8) -> EventKind {
+    pub(crate) fn sent(
+        id: u64,
+        from: usize,
+        to: usize,
+        message: &Message,
+        copies: u8,
+    ) -> EventKind {
         EventKind::Send {
             id,
             from,
@@ -223,7 +229,7 @@ impl EventKind {
     }
 
     /// The event as numbers for the hash: its kind, and up to three of its fields.
-    pub fn hash_words(&self) -> [u64; 4] {
+    pub(crate) fn hash_words(&self) -> [u64; 4] {
         let n = |n: usize| n as u64;
         match *self {
             EventKind::Start { node, life } => [1, n(node), life, 0],

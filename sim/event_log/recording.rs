@@ -19,20 +19,20 @@ pub struct Recording {
     /// Number of initial members.
     pub nodes: usize,
     /// Number of member machines. In the cluster tier, client machines are numbered after them.
-    pub machines: usize,
+    pub(crate) machines: usize,
     pub clients: usize,
     pub watchers: usize,
     pub options: String,
-    pub hash: u64,
+    pub(crate) hash: u64,
     pub failure: Option<RecordedFailure>,
     pub records: Vec<TraceRecord>,
 }
 
-/// An invariant violation, as in [`Failure`].
+/// An invariant violation.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct RecordedFailure {
     pub invariant: String,
-    pub detail: String,
+    pub(crate) detail: String,
     pub calls: Vec<(usize, u64)>,
     pub watch: Option<(usize, i64, i64)>,
 }
@@ -74,7 +74,7 @@ impl Recording {
 
     /// # Errors
     /// The file cannot be read, or is not a recording.
-    pub fn read(file: &Path) -> Result<Recording, String> {
+    pub(crate) fn read(file: &Path) -> Result<Recording, String> {
         let describe = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
         let mut from = BufReader::new(File::open(file).map_err(|e| describe(&e))?);
         let recording =
@@ -86,7 +86,7 @@ impl Recording {
     }
 
     /// Writes every event as a line of text.
-    pub fn write_lines(&self, file: &str) -> Result<(), String> {
+    pub(crate) fn write_lines(&self, file: &str) -> Result<(), String> {
         let describe = |error: std::io::Error| format!("{file}: {error}");
         let mut out = BufWriter::new(File::create(file).map_err(describe)?);
         for record in &self.records {

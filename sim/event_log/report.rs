@@ -39,7 +39,7 @@ impl RunStatus {
 }
 
 /// Exit status for an invariant violation.
-pub fn exit_status_for(failure: &Failure) -> RunStatus {
+pub(crate) fn exit_status_for(failure: &Failure) -> RunStatus {
     match failure.invariant {
         "A healed cluster serves through every member and converges."
         | "A lease that is not renewed expires."
@@ -58,7 +58,11 @@ pub fn exit_status_for(failure: &Failure) -> RunStatus {
 }
 
 /// Adds a description of the failure to `text`, and returns the exit status.
-pub fn describe_failure(seed: u64, failure: Option<&Failure>, text: &mut String) -> RunStatus {
+pub(crate) fn describe_failure(
+    seed: u64,
+    failure: Option<&Failure>,
+    text: &mut String,
+) -> RunStatus {
     let Some(failure) = failure else { return RunStatus::Pass };
     text.push_str(&format!("{FAILURE_PREFIX} {seed}: {}\n", failure.invariant));
     for line in with_hexadecimal_ids(&collapse_padding(&failure.detail)).lines() {
@@ -69,7 +73,7 @@ pub fn describe_failure(seed: u64, failure: Option<&Failure>, text: &mut String)
 }
 
 /// The violated invariant in a line of output, or `None` if it is not a failure line.
-pub fn parse_invariant(line: &str) -> Option<&str> {
+pub(crate) fn parse_invariant(line: &str) -> Option<&str> {
     Some(line.strip_prefix(FAILURE_PREFIX)?.split_once(": ")?.1)
 }
 
@@ -95,7 +99,7 @@ fn with_hexadecimal_ids(text: &str) -> String {
 }
 
 /// Shortens runs of dots, which values are padded with, to three.
-pub fn collapse_padding(text: &str) -> String {
+pub(crate) fn collapse_padding(text: &str) -> String {
     let mut out = String::new();
     let mut dots = 0;
     for c in text.chars() {
@@ -111,17 +115,17 @@ pub fn collapse_padding(text: &str) -> String {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     pub hash: u64,
-    pub simulated_us: u64,
+    pub(crate) simulated_us: u64,
     pub ops: u64,
     /// Number of events in the core tier, and of nodes' turns in the cluster tier.
     pub events: u64,
     /// Keys whose history was too long to search. `unfollowed` counts logs that were not known to
     /// their end.
-    pub unsearched: u64,
-    pub unfollowed: u64,
+    pub(crate) unsearched: u64,
+    pub(crate) unfollowed: u64,
     /// Faults that were drawn. `drawn` counts operations that were drawn, whether or not they were
     /// sent.
-    pub faults: u64,
+    pub(crate) faults: u64,
     pub drawn: u64,
     pub cpu_us: u64,
 }
@@ -130,7 +134,7 @@ const STATS_PREFIX: &str = "stats";
 
 impl Stats {
     /// Formats the statistics as a line for another `norn-sim` process.
-    pub fn to_line(&self) -> String {
+    pub(crate) fn to_line(&self) -> String {
         let Stats {
             hash,
             simulated_us,

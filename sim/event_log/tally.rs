@@ -30,11 +30,11 @@ pub struct EventCounts {
     /// Messages between members, by kind.
     pub messages: [u64; MESSAGES],
     /// Injected faults, by kind.
-    pub faults: [u64; FAULTS],
+    pub(crate) faults: [u64; FAULTS],
     /// Number of times that members took each role.
     pub roles: [u64; ROLES.len()],
     /// Effects of faults and other rare events, in the order of `EFFECTS`.
-    pub blows: [u64; EFFECTS.len()],
+    pub(crate) blows: [u64; EFFECTS.len()],
 }
 
 impl Default for EventCounts {
@@ -98,7 +98,7 @@ impl EventCounts {
     }
 
     /// Formats the counts as a line for another `norn-sim` process.
-    pub fn to_line(&self) -> String {
+    pub(crate) fn to_line(&self) -> String {
         self.all().fold(TALLY_PREFIX.to_owned(), |mut line, n| {
             let _ = write!(line, " {n}");
             line
@@ -116,7 +116,7 @@ impl EventCounts {
 
     /// Formats the counts for humans. Kinds that this tier has but that never occurred are shown
     /// with a zero.
-    pub fn summary(&self, is_cluster: bool) -> String {
+    pub(crate) fn summary(&self, is_cluster: bool) -> String {
         let messages = MessageKind::ALL.iter().zip(&self.messages);
         let messages = messages.filter(|(kind, n)| is_sent_between_members(**kind) || **n > 0);
         let faults = FaultKind::ALL.iter().zip(&self.faults);

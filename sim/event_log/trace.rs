@@ -8,9 +8,9 @@ use crate::event_log::record::{EventKind, NodeStatus, TraceRecord};
 use crate::event_log::tally::EventCounts;
 use crate::rng::mix;
 
-pub struct Trace {
-    pub hash: u64,
-    pub tally: EventCounts,
+pub(crate) struct Trace {
+    pub(crate) hash: u64,
+    pub(crate) tally: EventCounts,
     pub records: Option<Vec<TraceRecord>>,
     /// Last state of each member.
     statuses: Vec<NodeStatus>,
@@ -18,7 +18,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    pub fn new(keeps_records: bool) -> Trace {
+    pub(crate) fn new(keeps_records: bool) -> Trace {
         let records = keeps_records.then(Vec::new);
         Trace {
             hash: 0,
@@ -29,13 +29,13 @@ impl Trace {
         }
     }
 
-    pub fn record(&mut self, at: u64, kind: EventKind) {
+    pub(crate) fn record(&mut self, at: u64, kind: EventKind) {
         self.record_with_detail(at, kind, String::new);
     }
 
     /// Records an event with a detail text. The text is only built if records are kept, and is not
     /// part of the hash.
-    pub fn record_with_detail(
+    pub(crate) fn record_with_detail(
         &mut self,
         at: u64,
         kind: EventKind,
@@ -78,7 +78,7 @@ impl Trace {
 
     /// Adds the state of a member after a turn. It is recorded only if it changed, but every turn
     /// is part of the hash.
-    pub fn record_status(&mut self, at: u64, node: usize, place: NodeStatus) {
+    pub(crate) fn record_status(&mut self, at: u64, node: usize, place: NodeStatus) {
         self.faults.on_turn(at, node, &place);
 
         if self.statuses.len() <= node {

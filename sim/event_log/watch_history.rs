@@ -6,10 +6,8 @@ use norn_proto::mvccpb::KeyValue;
 
 /// A watch, from its creation to the end of its stream.
 #[derive(Debug, Default)]
-pub struct WatchHistory {
+pub(crate) struct WatchHistory {
     pub node: usize,
-    /// Incarnation of the member in which the watch was opened.
-    pub incarnation: u64,
     /// First key. `None`: all keys.
     pub key: Option<Bytes>,
     /// Exclusive end of the range. Empty for a single key.
@@ -17,21 +15,21 @@ pub struct WatchHistory {
     /// First revision wanted. 0: the first after the creation.
     pub start: i64,
     /// Whether puts are filtered out. `no_delete`: the same for deletions.
-    pub no_put: bool,
-    pub no_delete: bool,
+    pub(crate) no_put: bool,
+    pub(crate) no_delete: bool,
     pub responses: Vec<WatchResponse>,
     /// Time of each response, as (microseconds, event number).
-    pub moments: Vec<(u64, u64)>,
+    pub(crate) moments: Vec<(u64, u64)>,
 }
 
 impl WatchHistory {
-    pub fn record(&mut self, moment: (u64, u64), response: WatchResponse) {
+    pub(crate) fn record(&mut self, moment: (u64, u64), response: WatchResponse) {
         self.responses.push(response);
         self.moments.push(moment);
     }
 
     /// First revision for a watch that continues this one.
-    pub fn resume_revision(&self) -> i64 {
+    pub(crate) fn resume_revision(&self) -> i64 {
         let mut next = self.start;
         for r in &self.responses {
             if r.created && next == 0 {
@@ -45,23 +43,19 @@ impl WatchHistory {
         next
     }
 
-    pub fn matches(&self, kv: &KeyValue) -> bool {
+    pub(crate) fn matches(&self, kv: &KeyValue) -> bool {
         let is_filtered = if kv.version > 0 { self.no_put } else { self.no_delete };
         !is_filtered && self.key.as_ref().is_none_or(|key| range_contains(key, &self.end, &kv.key))
     }
-
-    pub fn is_canceled(&self) -> bool {
-        self.responses.iter().any(|r| r.canceled)
-    }
 }
 
-pub fn header_revision(r: &WatchResponse) -> i64 {
+pub(crate) fn header_revision(r: &WatchResponse) -> i64 {
     r.header.as_ref().map_or(0, |h| h.revision)
 }
 
 /// Whether a key is in a range, by the conventions of requests: an empty `end` means only `key`,
 /// and an `end` of one zero byte means all keys from `key` on.
-pub fn range_contains(key: &[u8], end: &[u8], at: &[u8]) -> bool {
+pub(crate) fn range_contains(key: &[u8], end: &[u8], at: &[u8]) -> bool {
     match end {
         [] => at == key,
         [0] => at >= key,

@@ -144,7 +144,7 @@ impl HistoryRecorder {
                 self.streams.insert((node, *stream), Stream { lane, ..Stream::default() });
             }
             NodeInput::WatchRequest { stream, body } => {
-                self.on_watch_request(at, node, incarnation, *stream, body, trace);
+                self.on_watch_request(at, node, *stream, body, trace);
             }
             NodeInput::WatchClose { stream } => {
                 if let Some(stream) = self.streams.remove(&(node, *stream)) {
@@ -160,7 +160,6 @@ impl HistoryRecorder {
         &mut self,
         at: Timestamp,
         node: usize,
-        incarnation: u64,
         stream: StreamId,
         body: &Bytes,
         trace: &mut Trace,
@@ -187,7 +186,6 @@ impl HistoryRecorder {
         let leaves_out = |filter: FilterType| create.filters.contains(&filter.into());
         self.history.spans.push(WatchHistory {
             node,
-            incarnation,
             no_put: leaves_out(FilterType::Noput),
             no_delete: leaves_out(FilterType::Nodelete),
             key: (!watches_all_keys).then_some(create.key),

@@ -14,7 +14,7 @@ pub struct RecordedDisk {
     script: Vec<(u32, Completion)>,
     empty_polls: u32,
     /// Set once the member diverges from its recording. All work then completes at the next poll.
-    pub is_free: bool,
+    pub(crate) is_free: bool,
 }
 
 impl RecordedDisk {
@@ -25,7 +25,7 @@ impl RecordedDisk {
     }
 
     /// Adds batches that were in flight when the recording started.
-    pub fn add_in_flight(&mut self, batches: impl Iterator<Item = DiskBatch>) {
+    pub(crate) fn add_in_flight(&mut self, batches: impl Iterator<Item = DiskBatch>) {
         self.waiting.extend(batches.map(|batch| (batch.id, batch)));
     }
 
@@ -34,7 +34,7 @@ impl RecordedDisk {
     }
 
     /// Begins a turn with these completions.
-    pub fn begin_turn(&mut self, mut script: Vec<(u32, Completion)>) {
+    pub(crate) fn begin_turn(&mut self, mut script: Vec<(u32, Completion)>) {
         script.reverse();
         self.script = script;
         self.empty_polls = 0;

@@ -29,7 +29,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// Outputs of the member's last turn.
 #[derive(Default)]
 pub(crate) struct TurnOutputs {
-    pub sent: Vec<Message>,
+    pub(crate) sent: Vec<Message>,
     pub replies: Vec<(CallId, Result<Bytes, Error>)>,
     pub watch: Vec<(StreamId, Bytes)>,
     pub events: Vec<NodeEvent>,

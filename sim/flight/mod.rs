@@ -14,4 +14,4 @@ pub mod disk;
 pub(crate) mod member;
 mod replay;
 
-pub use replay::{Replay, Summary, TimeWindow, replay};
+pub use replay::{Summary, TimeWindow, replay};

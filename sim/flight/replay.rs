@@ -32,7 +32,7 @@ const COMPARE_INTERVAL_US: u64 = 5_000_000;
 /// Everything before its end is replayed.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeWindow {
-    pub from_us: u64,
+    pub(crate) from_us: u64,
     pub until_us: u64,
 }
 
@@ -40,32 +40,32 @@ pub struct TimeWindow {
 /// it, no cross-member or client invariant is checked: the member still gets the recorded messages,
 /// which respond to what it did then.
 #[derive(Debug)]
-pub struct Divergence {
+pub(crate) struct Divergence {
     pub node: usize,
-    pub at_us: u64,
-    pub recorded: NodeStatus,
+    pub(crate) at_us: u64,
+    pub(crate) recorded: NodeStatus,
     /// Whether the member has failed, in the recording and now.
     pub failed: (bool, bool),
     pub now: NodeStatus,
     /// The turn's inputs. `gives`: its responses and messages now.
-    pub given: String,
-    pub gives: String,
+    pub(crate) given: String,
+    pub(crate) gives: String,
 }
 
 #[derive(Debug)]
 pub struct Summary {
     /// Members, in the order of their directories.
     pub members: Vec<MemberSummary>,
-    pub differences: Vec<Divergence>,
+    pub(crate) differences: Vec<Divergence>,
     /// Number of calls by clients.
     pub calls: usize,
     /// Number of calls that were compared with the log. This is only possible if the log is known
     /// from its first entry on.
-    pub judged: usize,
+    pub(crate) judged: usize,
     /// Number of hashes that were compared with another member's.
-    pub hashes_compared: u64,
+    pub(crate) hashes_compared: u64,
     pub failure: Option<Failure>,
-    pub recording: Recording,
+    pub(crate) recording: Recording,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -74,12 +74,12 @@ pub struct MemberSummary {
     pub id: u64,
     pub cluster: u64,
     pub build: String,
-    pub lives: u64,
+    pub(crate) lives: u64,
     pub turns: u64,
     /// Whether the recording had only digests, which cannot be replayed.
-    pub is_only_shown: bool,
+    pub(crate) is_only_shown: bool,
     /// Number of times that the member's state was compared with a recorded one, byte for byte.
-    pub images: u64,
+    pub(crate) images: u64,
 }
 
 /// A member's recorded state.
@@ -127,7 +127,7 @@ fn drop_records_before(records: &mut Vec<TraceRecord>, from_us: u64) {
     });
 }
 
-pub struct Replay {
+pub(crate) struct Replay {
     members: Vec<RecordedMember>,
     summaries: Vec<MemberSummary>,
     window: TimeWindow,

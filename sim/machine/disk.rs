@@ -14,8 +14,8 @@ const SIM_BATCH_ID_BASE: u64 = 1 << 60;
 
 #[derive(Clone)]
 pub struct SimDisk {
-    pub inner: MemDisk,
-    pub ignores_sync: bool,
+    pub(crate) inner: MemDisk,
+    pub(crate) ignores_sync: bool,
     /// Completions of the simulator's batches, and the number still in flight.
     sim_batches: Arc<Mutex<(Vec<Completion>, usize)>>,
 }
@@ -25,13 +25,13 @@ impl SimDisk {
         SimDisk { ignores_sync, ..SimDisk::wrapping(MemDisk::new()) }
     }
 
-    pub fn wrapping(inner: MemDisk) -> SimDisk {
+    pub(crate) fn wrapping(inner: MemDisk) -> SimDisk {
         SimDisk { inner, ignores_sync: false, sim_batches: Arc::default() }
     }
 
     /// Writes a received snapshot as the server does: to a temporary file that is synced and
     /// renamed, followed by a directory sync.
-    pub fn store_snapshot(&mut self, number: u64, file: &FileName, data: Bytes) {
+    pub(crate) fn store_snapshot(&mut self, number: u64, file: &FileName, data: Bytes) {
         self.submit_own(number, snapshot_file_ops(number, file, data));
     }
 
@@ -84,13 +84,13 @@ impl SimDisk {
     }
 
     /// Completions of the simulator's batches since the last call.
-    pub fn take_snapshot_completions(&self) -> Vec<(u64, Result<(), DiskError>)> {
+    pub(crate) fn take_snapshot_completions(&self) -> Vec<(u64, Result<(), DiskError>)> {
         let done =
             std::mem::take(&mut self.sim_batches.lock().expect("the mutex is not poisoned").0);
         done.into_iter().map(|c| (c.id.0 - SIM_BATCH_ID_BASE, c.result)).collect()
     }
 
-    pub fn clear_sim_batches(&mut self) {
+    pub(crate) fn clear_sim_batches(&mut self) {
         self.sim_batches = Arc::default();
     }
 
@@ -148,7 +148,7 @@ impl Disk for SimDisk {
 /// The files that are complete and checksummed, so that corruption is detected. This excludes the
 /// WAL's tail, files being received, and snapshots from leaders, whose etcd format has no data
 /// checksums.
-pub fn sealed_files(disk: &impl DiskRead) -> Vec<FileName> {
+pub(crate) fn sealed_files(disk: &impl DiskRead) -> Vec<FileName> {
     let mut files = Vec::new();
     for dir in ["member/wal", "member/snap", "member/rev"] {
         let mut names = disk.list(&FileName::new(dir)).unwrap_or_default();

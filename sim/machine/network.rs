@@ -7,7 +7,7 @@ use norn_raft::{Message, MessageKind};
 use crate::rng::Rng;
 use crate::run_plan::options::{HarnessMutant, Options};
 
-pub struct Network {
+pub(crate) struct Network {
     /// Links that are cut, as (from, to).
     cut: BTreeSet<(usize, usize)>,
     /// When the last append on each link arrives.
@@ -23,7 +23,7 @@ pub struct Network {
 }
 
 impl Network {
-    pub fn new(options: &Options, rng: Rng) -> Network {
+    pub(crate) fn new(options: &Options, rng: Rng) -> Network {
         Network {
             cut: BTreeSet::new(),
             last_append_us: BTreeMap::new(),
@@ -38,26 +38,26 @@ impl Network {
         }
     }
 
-    pub fn is_cut(&self, from: usize, to: usize) -> bool {
+    pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cut.contains(&(from, to))
     }
 
-    pub fn cut(&mut self, links: impl IntoIterator<Item = (usize, usize)>) {
+    pub(crate) fn cut(&mut self, links: impl IntoIterator<Item = (usize, usize)>) {
         self.cut.extend(links);
     }
 
-    pub fn restore_link(&mut self, one: usize, other: usize) {
+    pub(crate) fn restore_link(&mut self, one: usize, other: usize) {
         self.cut.remove(&(one, other));
         self.cut.remove(&(other, one));
     }
 
     /// Restores all links. Loss and long delays stay.
-    pub fn restore_links(&mut self) {
+    pub(crate) fn restore_links(&mut self) {
         self.cut.clear();
     }
 
     /// Restores all links, and ends loss, duplicates and long delays.
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.restore_links();
         self.loss_permille = 0;
         self.duplicate_permille = 0;
@@ -66,7 +66,7 @@ impl Network {
     }
 
     /// Delay of each copy of a message, in microseconds. Empty: the message is lost.
-    pub fn delays(&mut self, message: &Message) -> Vec<u64> {
+    pub(crate) fn delays(&mut self, message: &Message) -> Vec<u64> {
         let mut delays = Vec::new();
         if !self.rng.chance_permille(self.loss_permille) {
             delays.push(self.delay());
@@ -113,7 +113,7 @@ impl Network {
         }
     }
 
-    pub fn delay(&mut self) -> u64 {
+    pub(crate) fn delay(&mut self) -> u64 {
         let tail = if self.rng.chance_permille(self.tail_permille) {
             self.rng.heavy_tailed(200_000)
         } else {
@@ -123,7 +123,7 @@ impl Network {
     }
 
     /// Draws a partition of `nodes` members, as links to cut. `leader` is the preferred victim.
-    pub fn draw_partition(
+    pub(crate) fn draw_partition(
         rng: &mut Rng,
         nodes: usize,
         leader: Option<usize>,

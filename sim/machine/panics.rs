@@ -10,7 +10,7 @@ thread_local! {
 }
 
 /// Runs a function that may panic, and captures the message. Call it inside `catch_unwind`.
-pub fn capture<T>(run: impl FnOnce() -> T) -> T {
+pub(crate) fn capture<T>(run: impl FnOnce() -> T) -> T {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let default = std::panic::take_hook();
@@ -36,6 +36,6 @@ pub(crate) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 }
 
 /// Takes the message of the last panic.
-pub fn take_message() -> String {
+pub(crate) fn take_message() -> String {
     LAST.take()
 }

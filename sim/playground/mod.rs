@@ -21,14 +21,14 @@ pub struct Playground {
 /// State that the page shows.
 #[derive(Serialize)]
 pub struct View {
-    pub now_ms: u64,
+    pub(crate) now_ms: u64,
     pub members: Vec<MemberView>,
     /// Pairs of members that do not reach each other.
     pub cut: Vec<(usize, usize)>,
     /// Client calls that succeeded.
-    pub answered: usize,
+    pub(crate) answered: usize,
     /// Calls without a response: in flight, or lost.
-    pub unanswered: usize,
+    pub(crate) unanswered: usize,
     /// Comparisons of the members' data.
     pub compared: u64,
     pub messages: u64,
@@ -38,10 +38,10 @@ pub struct View {
 
 #[derive(Serialize)]
 pub struct MemberView {
-    pub is_running: bool,
-    pub is_paused: bool,
-    pub is_full: bool,
-    pub role: String,
+    pub(crate) is_running: bool,
+    pub(crate) is_paused: bool,
+    pub(crate) is_full: bool,
+    pub(crate) role: String,
     pub term: u64,
     /// Leader that this member knows, as an index of the members. `None`: it knows none.
     pub leader: Option<usize>,

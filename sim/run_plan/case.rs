@@ -35,7 +35,7 @@ pub struct Case {
     pub less: Reductions,
 }
 
-pub fn parse_profile(name: &str) -> Option<Profile> {
+pub(crate) fn parse_profile(name: &str) -> Option<Profile> {
     Some(match name {
         "swarm" => Profile::Swarm,
         "calm" => Profile::Calm,
@@ -73,7 +73,7 @@ impl Case {
     ///
     /// # Errors
     /// The value is missing or invalid.
-    pub fn apply_flag(
+    pub(crate) fn apply_flag(
         &mut self,
         flag: &str,
         value: impl FnOnce() -> Result<String, String>,

@@ -20,7 +20,7 @@ const WORKLOADS: [&str; 7] =
     ["single keys", "transactions", "a bank", "appends", "pods", "locks", "elections"];
 
 /// Displays a summary of a case.
-pub struct CaseDescription<'a>(pub &'a Case);
+pub(crate) struct CaseDescription<'a>(pub &'a Case);
 
 /// Displays microseconds in a readable unit.
 struct Micros(u64);

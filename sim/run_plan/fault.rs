@@ -130,7 +130,7 @@ impl Fault {
 
 impl Direction {
     /// Links between a member and all others that are cut, as (from, to).
-    pub fn links(self, node: usize, machines: usize) -> Vec<(usize, usize)> {
+    pub(crate) fn links(self, node: usize, machines: usize) -> Vec<(usize, usize)> {
         let others = (0..machines).filter(|other| *other != node);
         let links = others.flat_map(|other| match self {
             Direction::Both => vec![(node, other), (other, node)],
@@ -150,7 +150,7 @@ macro_rules! fault_kinds {
         }
 
         impl FaultKind {
-            pub const ALL: [FaultKind; 30] = [$(FaultKind::$kind),*];
+            pub(crate) const ALL: [FaultKind; 30] = [$(FaultKind::$kind),*];
 
             pub fn name(self) -> &'static str {
                 match self {
@@ -196,7 +196,7 @@ fault_kinds! {
 
 impl FaultKind {
     /// Whether a short sweep of a tier must have faults of this kind.
-    pub fn occurs_in_tier(self, is_cluster: bool) -> bool {
+    pub(crate) fn occurs_in_tier(self, is_cluster: bool) -> bool {
         match self {
             FaultKind::AtElection | FaultKind::PauseLeader => false,
             FaultKind::Unreadable | FaultKind::Stray | FaultKind::Upgrade | FaultKind::Garble => {

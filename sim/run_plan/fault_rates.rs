@@ -8,22 +8,22 @@ use crate::run_plan::profile::Profile;
 #[derive(Clone, Debug, Default)]
 pub struct FaultRates {
     /// Invalid bytes are sent to members.
-    pub nonsense_every_us: u64,
+    pub(crate) nonsense_every_us: u64,
     /// Rolling restart: all members are stopped gracefully and started again, one after the other.
-    pub rolling_every_us: u64,
+    pub(crate) rolling_every_us: u64,
     /// A process pauses for longer than all timeouts.
-    pub long_pause_every_us: u64,
+    pub(crate) long_pause_every_us: u64,
     /// Some links become slow for a while.
-    pub slow_links_every_us: u64,
+    pub(crate) slow_links_every_us: u64,
     /// Some links are throttled for a while.
-    pub narrow_links_every_us: u64,
+    pub(crate) narrow_links_every_us: u64,
     /// A wall clock is set back.
-    pub set_back_every_us: u64,
+    pub(crate) set_back_every_us: u64,
     /// For a while, each turn of a member takes time. Normally it takes none.
-    pub slow_turns_every_us: u64,
+    pub(crate) slow_turns_every_us: u64,
     /// Whether members have different values for flags that may differ, and other ones after every
     /// start.
-    pub has_mixed_flags: bool,
+    pub(crate) has_mixed_flags: bool,
 }
 
 impl FaultRates {

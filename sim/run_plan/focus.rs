@@ -108,7 +108,8 @@ impl Options {
 
     /// Whether the members of a cluster-tier run retain so few entries that one that returns must
     /// catch up from a snapshot.
-    pub fn has_snapshot_catch_up(&self) -> bool {
+    #[cfg(madsim)]
+    pub(crate) fn has_snapshot_catch_up(&self) -> bool {
         self.has_part("snapshot", 4, &[Storage, Membership])
     }
 

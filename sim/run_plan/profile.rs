@@ -22,12 +22,12 @@ pub enum Profile {
 }
 
 impl Profile {
-    pub fn is_fault_free(self) -> bool {
+    pub(crate) fn is_fault_free(self) -> bool {
         matches!(self, Profile::Calm | Profile::Busy)
     }
 
     /// Whether every kind of fault is enabled.
-    pub fn has_all_faults(self) -> bool {
+    pub(crate) fn has_all_faults(self) -> bool {
         matches!(self, Profile::Storm | Profile::Ruin | Profile::Client)
     }
 }

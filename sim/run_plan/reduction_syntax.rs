@@ -9,7 +9,7 @@ type DisableRate = fn(&mut Options);
 
 /// The faults and features that are rates rather than scheduled events, each with the function that
 /// disables it.
-pub const RATES: [(&str, DisableRate); 27] = [
+pub(crate) const RATES: [(&str, DisableRate); 27] = [
     ("loss", |options| options.loss_permille = 0),
     ("duplicates", |options| options.duplicate_permille = 0),
     ("tails", |options| options.tail_permille = 0),
@@ -60,7 +60,7 @@ impl Reductions {
 
     /// Filters the drawn faults to those that are kept, fall within the fault phase, and target an
     /// existing member.
-    pub fn filter_faults<F>(
+    pub(crate) fn filter_faults<F>(
         options: &Options,
         drawn: Vec<(u64, F)>,
         node: impl Fn(&F) -> Option<usize>,

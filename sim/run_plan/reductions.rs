@@ -34,7 +34,7 @@ pub struct Reductions {
     pub faults: Option<Vec<usize>>,
     pub clients: Option<Vec<usize>>,
     pub watchers: Option<Vec<usize>>,
-    /// Rates that are set to zero, as names in [`RATES`](crate::run_plan::reduction_syntax::RATES).
+    /// Rates that are set to zero, as names in `reduction_syntax::RATES`.
     pub off: Vec<&'static str>,
 }
 
@@ -43,20 +43,20 @@ pub(super) fn keeps(list: Option<&Vec<usize>>, at: usize) -> bool {
 }
 
 impl Reductions {
-    pub fn keeps_client(&self, client: usize) -> bool {
+    pub(crate) fn keeps_client(&self, client: usize) -> bool {
         keeps(self.clients.as_ref(), client)
     }
 
-    pub fn keeps_watcher(&self, watcher: usize) -> bool {
+    pub(crate) fn keeps_watcher(&self, watcher: usize) -> bool {
         keeps(self.watchers.as_ref(), watcher)
     }
 
     /// Whether clients have drawn enough operations.
-    pub fn has_reached_op_limit(&self, drawn: usize) -> bool {
+    pub(crate) fn has_reached_op_limit(&self, drawn: usize) -> bool {
         self.ops.is_some_and(|most| drawn >= most)
     }
 
-    pub fn keeps_op(&self, ask: usize) -> bool {
+    pub(crate) fn keeps_op(&self, ask: usize) -> bool {
         keeps(self.asks.as_ref(), ask)
     }
 }

@@ -6,21 +6,21 @@ use crate::run_plan::profile::Profile;
 #[derive(Clone, Debug, Default)]
 pub struct Deployment {
     /// Mutual TLS for peers and clients.
-    pub has_tls: bool,
+    pub(crate) has_tls: bool,
     /// An operator turns authentication on while clients work.
-    pub has_users: bool,
+    pub(crate) has_users: bool,
     /// Every second client and watcher reaches the members through a `grpc-proxy`.
-    pub has_proxy: bool,
+    pub(crate) has_proxy: bool,
     /// Whether members run corruption checks every second, and before they serve.
-    pub compares_data: bool,
+    pub(crate) compares_data: bool,
     /// An operator saves snapshots all the time. At the end one of them is restored.
-    pub has_backups: bool,
+    pub(crate) has_backups: bool,
     /// An operator moves members to other addresses while clients work.
-    pub moves_members: bool,
+    pub(crate) moves_members: bool,
     /// Retention of automatic compaction, in seconds. 0: disabled.
-    pub compacts_after_s: u64,
+    pub(crate) compacts_after_s: u64,
     /// Members run the flight recorder. At the end their recordings are replayed.
-    pub has_recorder: bool,
+    pub(crate) has_recorder: bool,
 }
 
 impl Deployment {

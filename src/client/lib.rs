@@ -61,6 +61,7 @@ pub use self::call::ResponseStream;
 pub use self::client::Client;
 pub use self::cluster::Member;
 pub use self::election::{Leaders, Leadership};
+#[doc(hidden)]
 pub use self::endpoint_filter::EndpointFilter;
 pub use self::error::Error;
 pub use self::etcd_error::EtcdError;
@@ -73,6 +74,7 @@ pub use self::lease::{LeaseInfo, LeaseKeepAlive};
 pub use self::lock::Lock;
 pub use self::maintenance::{MemberStatus, Snapshot};
 pub use self::options::Options;
+#[doc(hidden)]
 pub use self::relay::{RelayedCall, RelayedStream};
 pub use self::session::Session;
 pub use self::status::{Code, Status};

@@ -1,38 +1,38 @@
 //! The commands, one file per noun, and the dispatch table.
 
-pub mod alarm;
-pub mod auth;
-pub mod check;
+pub(crate) mod alarm;
+pub(crate) mod auth;
+pub(crate) mod check;
 mod diagnose;
 mod du;
-pub mod endpoint;
+pub(crate) mod endpoint;
 mod endpoint_version;
 mod hierarchy;
 mod http_connection;
 mod import;
 mod init;
-pub mod kv;
+pub(crate) mod kv;
 mod leader;
-pub mod lease;
+pub(crate) mod lease;
 pub mod lock;
 mod ls;
-pub mod maintenance;
-pub mod member;
+pub(crate) mod maintenance;
+pub(crate) mod member;
 mod metrics;
-pub mod migrate;
-pub mod mirror;
+pub(crate) mod migrate;
+pub(crate) mod mirror;
 mod scrub;
-pub mod snapshot;
+pub(crate) mod snapshot;
 mod top;
-pub mod txn;
+pub(crate) mod txn;
 mod usage;
-pub mod watch;
+pub(crate) mod watch;
 
 use norn_command::exit::{self, CommandError, CommandResult};
 pub use norn_command::{API_VERSION, VERSION};
 
 pub use crate::context::Context;
-pub use crate::flag_defaults::{COMMANDS, GLOBALS, grammar, spec};
+pub use crate::flag_defaults::{COMMANDS, GLOBALS, grammar};
 
 pub async fn run(context: Context) -> CommandResult {
     let context = &context;

@@ -26,17 +26,17 @@ const DIAL_TIMEOUT_MIN: Duration = Duration::from_secs(20);
 #[derive(Debug, Clone)]
 pub struct Config {
     pub endpoints: Vec<String>,
-    pub dial_timeout: Duration,
-    pub command_timeout: Duration,
+    pub(crate) dial_timeout: Duration,
+    pub(crate) command_timeout: Duration,
     /// Whether `--command-timeout` was given. If so, it also applies to streams, which otherwise
     /// have no timeout.
-    pub command_timeout_set: bool,
-    pub keepalive_time: Duration,
-    pub keepalive_timeout: Duration,
-    pub send_bytes_max: usize,
+    pub(crate) command_timeout_set: bool,
+    pub(crate) keepalive_time: Duration,
+    pub(crate) keepalive_timeout: Duration,
+    pub(crate) send_bytes_max: usize,
     pub receive_bytes_max: usize,
     pub tls: TlsFiles,
-    pub insecure_transport: bool,
+    pub(crate) insecure_transport: bool,
     pub user: Option<(String, String)>,
     pub token: String,
 }
@@ -180,7 +180,7 @@ fn user(line: &CommandLine) -> CommandResult<Option<(String, String)>> {
 pub struct CallFailure(pub Status);
 
 impl CallFailure {
-    pub fn exit(&self, code: i32) -> CommandError {
+    pub(crate) fn exit(&self, code: i32) -> CommandError {
         CommandError::new(code, self)
     }
 

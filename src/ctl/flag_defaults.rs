@@ -15,7 +15,7 @@ pub fn grammar(program: &str) -> CliSpec {
     }
 }
 
-pub fn spec(name: &str) -> &'static CommandSpec {
+pub(crate) fn spec(name: &str) -> &'static CommandSpec {
     COMMANDS.iter().find(|command| command.name == name).expect("a command of the table below")
 }
 

@@ -6,9 +6,9 @@
 
 pub mod commands;
 pub mod connect;
-pub mod context;
+mod context;
 pub mod flag_defaults;
 pub mod print;
 pub mod progress;
 pub mod tls;
-pub mod typed_line;
+mod typed_line;

@@ -1,7 +1,7 @@
 //! Formats replies as text, with a printer for each output format. The output matches etcdctl's
 //! byte for byte.
 //!
-//! Printers are pure functions from a [`Reply`] to bytes, so tests need no server.
+//! Printers are pure functions from a reply to bytes, so tests need no server.
 
 mod fields;
 mod json;
@@ -29,14 +29,14 @@ pub enum Format {
 #[derive(Debug, Clone)]
 pub struct Health {
     pub endpoint: String,
-    pub healthy: bool,
+    pub(crate) healthy: bool,
     pub took: Duration,
     pub error: String,
 }
 
 /// All replies that commands print.
 #[derive(Debug)]
-pub enum Reply<'a> {
+pub(crate) enum Reply<'a> {
     Get(&'a pb::RangeResponse),
     Put(&'a pb::PutResponse),
     Delete(&'a pb::DeleteRangeResponse),
@@ -79,14 +79,14 @@ pub enum Reply<'a> {
 
 /// The error for a format that cannot show this reply.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Unsupported;
+pub(crate) struct Unsupported;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Printer {
     pub format: Format,
-    pub hex: bool,
+    pub(crate) hex: bool,
     /// Whether `get --print-value-only` is set.
-    pub values_only: bool,
+    pub(crate) values_only: bool,
 }
 
 impl Printer {
@@ -102,7 +102,7 @@ impl Printer {
         Ok(Self { format, hex, values_only: false })
     }
 
-    pub fn render(&self, reply: &Reply<'_>) -> Result<Vec<u8>, Unsupported> {
+    pub(crate) fn render(&self, reply: &Reply<'_>) -> Result<Vec<u8>, Unsupported> {
         let mut out = Vec::new();
         match self.format {
             Format::Simple => simple::render(&mut out, reply, self),
@@ -132,7 +132,7 @@ impl Printer {
         })
     }
 
-    pub fn print(&self, reply: &Reply<'_>) -> CommandResult {
+    pub(crate) fn print(&self, reply: &Reply<'_>) -> CommandResult {
         let out = self.render_or_fail(reply)?;
 
         let mut stdout = std::io::stdout().lock();
@@ -210,7 +210,7 @@ fn hash_rows(hashes: &[(String, pb::HashKvResponse)]) -> Vec<Vec<String>> {
 
 /// The end of the range of all keys that start with `prefix`. `\0` means all keys from the prefix
 /// on: a prefix of 0xff bytes has no end of its own.
-pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < 0xff {

@@ -5,7 +5,7 @@ use norn_go as go;
 /// Splits a line into words. Each is in double quotes with escapes, in single quotes without, or
 /// bare. Only ASCII whitespace separates words: a key may contain a no-break space.
 /// [`norn_go::unescape_bytes`] returns the bytes of a word. `None`: a quote is not closed.
-pub fn split_words(line: &str) -> Option<Vec<String>> {
+pub(crate) fn split_words(line: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
     while let Some(first) = rest.chars().next() {
@@ -34,7 +34,7 @@ pub fn split_words(line: &str) -> Option<Vec<String>> {
 }
 
 /// Reads a quoted string at the start of `text`. Returns its bytes and the rest of the text.
-pub fn quoted_prefix(text: &str) -> Option<(Vec<u8>, &str)> {
+pub(crate) fn quoted_prefix(text: &str) -> Option<(Vec<u8>, &str)> {
     let mut escaped = false;
     for (i, c) in text.char_indices().skip(1) {
         match c {

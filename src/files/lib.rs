@@ -15,6 +15,7 @@ use bytes::Bytes;
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskRead, FileName};
 
 pub mod entries;
+#[doc(hidden)]
 pub mod lock;
 mod os;
 
@@ -70,6 +71,7 @@ pub struct LayeredDisk {
 }
 
 /// Converts an I/O error into a `DiskError`.
+#[doc(hidden)]
 pub fn to_disk_error(file: &FileName, action: &'static str, error: &io::Error) -> DiskError {
     match error.kind() {
         io::ErrorKind::NotFound => DiskError::NotFound { file: file.clone() },
@@ -81,6 +83,7 @@ pub fn to_disk_error(file: &FileName, action: &'static str, error: &io::Error) -
 }
 
 /// Copies everything on a small disk into a directory.
+#[doc(hidden)]
 pub fn copy_to_dir(disk: &impl DiskRead, to: &Path) -> io::Result<()> {
     let mut dirs = vec![FileName::new("")];
     while let Some(dir) = dirs.pop() {

@@ -38,4 +38,4 @@ pub use startup_disk::StartupDisk;
 pub use turn::{NodeStatus, RecordedTurn, TurnObserver, TurnOutcome};
 
 /// The format version. A recording with another version needs the build that made it.
-pub const VERSION: u32 = 3;
+pub(crate) const VERSION: u32 = 3;

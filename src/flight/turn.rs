@@ -54,7 +54,7 @@ impl RecordedTurn {
 }
 
 impl NodeStatus {
-    pub fn from_node<R: Reader>(node: &Node<R>) -> NodeStatus {
+    pub(crate) fn from_node<R: Reader>(node: &Node<R>) -> NodeStatus {
         let raft = node.raft();
         NodeStatus {
             role: raft.role() as u8,

@@ -35,12 +35,11 @@ pub use first_start::EMPTY_INITIAL_STATE;
 pub use instructions::{AUTOMATIC_REJOIN, DIVERGED, OVERRIDE_FLAG, shell_word};
 pub use kinship::{Fork, is_related};
 pub use lineage::{Lineage, Successor};
-pub use new_cluster::{Obstacle, find_obstacle};
 pub use remedy::{Advice, Remedy};
 pub use revision::{FirstRevision, first_revision};
 pub use situation::{
     Activity, Data, Directory, FirstStart, Member, MemberList, Mode, Offer, Position, QueryFailure,
     Role, Server, Situation, Source,
 };
-pub use succession::{find_other_clusters, find_successor};
+pub use succession::find_other_clusters;
 pub use verdict::{Conflict, Hindrance, Step, Verdict};

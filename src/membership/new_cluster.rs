@@ -7,7 +7,7 @@ use crate::situation::{Activity, Data, Directory, QueryFailure, Server, Situatio
 
 /// Why a new cluster must not serve yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Obstacle<'a> {
+pub(crate) enum Obstacle<'a> {
     /// This peer's cluster has a leader, or can elect one.
     Available(&'a Server),
     /// This peer may hold writes that the new cluster lacks.
@@ -18,7 +18,7 @@ pub enum Obstacle<'a> {
 
 /// Finds what keeps the member itself from serving as a new cluster. A peer that does not respond
 /// is no obstacle: after a disaster, it may never respond again.
-pub fn find_obstacle(situation: &Situation) -> Option<Obstacle<'_>> {
+pub(crate) fn find_obstacle(situation: &Situation) -> Option<Obstacle<'_>> {
     let own = situation.own.data()?;
     let is_relevant =
         |peer: &&Server| !is_restored_with(own, peer) && (peer.is_listed || is_related(own, peer));

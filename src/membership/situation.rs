@@ -157,7 +157,7 @@ impl Source {
     }
 
     /// Whether a member of the source was registered with one of these URLs.
-    pub fn had_member_at(&self, urls: &[String]) -> bool {
+    pub(crate) fn had_member_at(&self, urls: &[String]) -> bool {
         self.members.iter().any(|member| member.is_at(urls))
     }
 
@@ -309,7 +309,7 @@ pub struct Data {
 impl Data {
     /// Whether `other` belongs to another cluster. Two clusters have the same ID if one was forced,
     /// or both were restored with the same token. They then differ in their members.
-    pub fn is_foreign(&self, other: &Data) -> bool {
+    pub(crate) fn is_foreign(&self, other: &Data) -> bool {
         let knows_other = self.member_with_id(other.member).is_some();
         let is_known = other.member_with_id(self.member).is_some();
 
@@ -389,7 +389,7 @@ pub struct Offer {
     /// Its `--initial-cluster`.
     pub list: MemberList,
     /// Whether it has the state `auto`.
-    pub may_bootstrap: bool,
+    pub(crate) may_bootstrap: bool,
     /// Whether `nornctl init` has just asked it for a bootstrap.
     pub is_init_requested: bool,
 }
@@ -540,7 +540,7 @@ pub struct FirstStart {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Situation {
     /// Its `--initial-cluster-state`.
-    pub mode: Mode,
+    pub(crate) mode: Mode,
     /// The member itself.
     pub own: Server,
     /// The servers that it has queried.
@@ -608,7 +608,7 @@ impl Situation {
 
     /// Whether the cluster of `data` has a leader, or so many running voters that it can elect one.
     /// Either way, it has every write that it has acknowledged.
-    pub fn is_available(&self, data: &Data) -> bool {
+    pub(crate) fn is_available(&self, data: &Data) -> bool {
         if data.activity != Activity::Running {
             return false;
         }

@@ -13,7 +13,10 @@ use crate::situation::{Data, Server, Situation};
 /// Finds the cluster that has taken the place of the member's own.
 ///
 /// `has_bootstrapped_alone`: the member has begun its cluster by itself, on an empty directory.
-pub fn find_successor(situation: &Situation, has_bootstrapped_alone: bool) -> Option<Successor> {
+pub(crate) fn find_successor(
+    situation: &Situation,
+    has_bootstrapped_alone: bool,
+) -> Option<Successor> {
     let own = situation.with_inherited_source(situation.own.data()?);
 
     let has_taken_over = |(peer, data): &(&Server, &Data)| {

@@ -4,6 +4,8 @@
 mod entry;
 mod first_start;
 
+use crate::new_cluster::{Obstacle, find_obstacle};
+use crate::succession::find_successor;
 use crate::*;
 
 const OLD: u64 = 0x100;

@@ -79,8 +79,11 @@ mod watch;
 
 pub use error::Error;
 pub use hash::{HashScan, KvHash};
+#[doc(hidden)]
 pub use history::{KeyHistory, KeyMeta, TombstonePolicy};
+#[doc(hidden)]
 pub use image::IndexEncoder;
+#[doc(hidden)]
 pub use index::KeyIndex;
 pub use key_range::KeyRange;
 pub use key_value::{CodecError, KeyValue};

@@ -34,7 +34,7 @@ pub(crate) struct Backend<R> {
 
 /// An error while reading a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BackendError {
+pub(crate) enum BackendError {
     Log(RevLogError),
     /// A revision that is in the index but not in the log.
     Missing(Revision),

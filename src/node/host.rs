@@ -47,19 +47,11 @@ pub enum HostEvent<'a> {
 pub struct Host<D, R> {
     node: Node<R>,
     disk: D,
-    install: fn(&mut Node<R>, &mut D),
 }
 
 impl<D: Disk, R: Reader> Host<D, R> {
     pub fn new(node: Node<R>, disk: D) -> Host<D, R> {
-        Host { node, disk, install: Node::install }
-    }
-
-    /// Sets the function that calls [`Node::install`]. It may do so on another thread.
-    #[must_use]
-    pub fn with_installer(mut self, install: fn(&mut Node<R>, &mut D)) -> Host<D, R> {
-        self.install = install;
-        self
+        Host { node, disk }
     }
 
     /// Node and disk, for an owner that calls [`run_turn`] by itself.
@@ -84,16 +76,15 @@ impl<D: Disk, R: Reader> Host<D, R> {
         inputs: impl IntoIterator<Item = NodeInput>,
         ports: &mut impl Ports,
     ) -> Time {
-        run_turn(&mut self.node, &mut self.disk, self.install, now, inputs, ports)
+        run_turn(&mut self.node, &mut self.disk, now, inputs, ports)
     }
 }
 
 /// Runs one turn of a node that is not owned by a [`Host`], for example because other threads read
-/// it. `install` is usually [`Node::install`]. See [`Host::run_turn`].
+/// it. See [`Host::run_turn`].
 pub fn run_turn<D: Disk, R: Reader>(
     node: &mut Node<R>,
     disk: &mut D,
-    install: fn(&mut Node<R>, &mut D),
     now: Time,
     inputs: impl IntoIterator<Item = NodeInput>,
     ports: &mut impl Ports,
@@ -143,7 +134,7 @@ pub fn run_turn<D: Disk, R: Reader>(
 
             node.advance(ticket);
         } else if node.wants_install() {
-            install(node, disk);
+            node.install(disk);
         } else {
             return node.deadline();
         }

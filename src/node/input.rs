@@ -195,7 +195,7 @@ pub struct NodeOutput {
     pub exports: Vec<(FileName, ExportPart)>,
     pub events: Vec<NodeEvent>,
     /// Deadline of the next step. If there is no other input by then, the step is a wake-up.
-    pub deadline: Time,
+    pub(crate) deadline: Time,
 }
 
 impl NodeOutput {

@@ -143,7 +143,6 @@ mod watch;
 #[doc(hidden)]
 pub use auth::insert_permission;
 pub use auth::{AuthCall, AuthRequest, Credentials};
-pub use backend::BackendError;
 pub use boot::{Inspection, RepairSource};
 pub use calls::key_limits::PrefixUsage;
 pub use command::{Command, CommandError, CommandHeader, OPS};

@@ -346,7 +346,7 @@ impl Members {
     }
 
     /// Whether a voter may be added without losing the quorum at once. For strict checks.
-    pub fn can_add_voter(&self) -> bool {
+    pub(crate) fn can_add_voter(&self) -> bool {
         let started = self.started_voters();
         let voters = self.voters().count();
         // A cluster of one is exempt, or it could never add a second voter.
@@ -354,7 +354,7 @@ impl Members {
     }
 
     /// Whether a quorum of started voters remains without this voter. For strict checks.
-    pub fn can_remove_voter(&self, id: u64) -> bool {
+    pub(crate) fn can_remove_voter(&self, id: u64) -> bool {
         let left: Vec<&Member> = self.voters().filter(|member| member.id != id).collect();
         let started = left.iter().filter(|member| member.is_started()).count();
         !left.is_empty() && started >= quorum(left.len())
@@ -362,7 +362,7 @@ impl Members {
 
     /// Whether a learner may become a voter: as for adding one, but the learner counts as started.
     /// For strict checks.
-    pub fn can_promote(&self) -> bool {
+    pub(crate) fn can_promote(&self) -> bool {
         self.started_voters() + 1 >= quorum(self.voters().count() + 1)
     }
 

@@ -147,7 +147,7 @@ impl DurableLog {
         for file in self.wal.discard_spare() {
             ops.push(DiskOp::Remove { file });
         }
-        snap_file::purge_up_to(disk, &dir, index, 1, &|_| false, &mut ops)?;
+        snap_file::purge(disk, &dir, index, 1, &|_| false, &mut ops)?;
         execute(disk, &ops)
     }
 }

@@ -7,16 +7,16 @@ mod exporter_variables;
 pub mod file;
 pub mod flag_defaults;
 pub mod flags;
-pub mod gates;
+pub(crate) mod gates;
 mod key_limits;
 mod listed_member;
 mod member_urls;
 mod memory_budget;
 pub(crate) mod protections;
 mod size;
-pub mod start_line;
+pub(crate) mod start_line;
 mod tls_flags;
-pub mod tracing_flags;
+pub(crate) mod tracing_flags;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -47,93 +47,92 @@ pub struct MemberConfig {
     pub name: String,
     pub data_dir: PathBuf,
     pub wal_dir: Option<PathBuf>,
-    pub listen_peer_urls: Vec<String>,
-    pub listen_client_urls: Vec<String>,
-    pub listen_client_http_urls: Vec<String>,
-    pub listen_metrics_urls: Vec<String>,
+    pub(crate) listen_peer_urls: Vec<String>,
+    pub(crate) listen_client_urls: Vec<String>,
+    pub(crate) listen_client_http_urls: Vec<String>,
+    pub(crate) listen_metrics_urls: Vec<String>,
     pub advertise_peer_urls: Vec<String>,
-    pub advertise_client_urls: Vec<String>,
+    pub(crate) advertise_client_urls: Vec<String>,
     /// Names and peer URLs of the initial members, or of the current ones when joining.
-    pub initial_cluster: BTreeMap<String, Vec<String>>,
+    pub(crate) initial_cluster: BTreeMap<String, Vec<String>>,
     pub initial_cluster_text: String,
     /// Source of the list of members, if it is not `--initial-cluster`.
     pub discovery: Discovery,
-    pub is_new_cluster: bool,
+    pub(crate) is_new_cluster: bool,
     pub token: String,
-    pub tick_ms: u64,
-    pub election_ticks: u32,
-    pub tick_advance: bool,
-    pub pre_vote: bool,
-    pub strict_reconfig_check: bool,
-    pub learners_max: usize,
-    pub quota_bytes: i64,
-    pub request_bytes_max: usize,
-    pub txn_ops_max: usize,
-    pub streams_max: u32,
+    pub(crate) tick_ms: u64,
+    pub(crate) election_ticks: u32,
+    pub(crate) tick_advance: bool,
+    pub(crate) pre_vote: bool,
+    pub(crate) strict_reconfig_check: bool,
+    pub(crate) learners_max: usize,
+    pub(crate) quota_bytes: i64,
+    pub(crate) request_bytes_max: usize,
+    pub(crate) txn_ops_max: usize,
+    pub(crate) streams_max: u32,
     /// Clients that may be connected at once.
     pub connections_max: usize,
-    pub keepalive_ms: u64,
-    pub keepalive_timeout_ms: u64,
+    pub(crate) keepalive_ms: u64,
+    pub(crate) keepalive_timeout_ms: u64,
     /// Shortest time between two pings of a client. Clients that ping more often are disconnected.
-    pub keepalive_min: Duration,
-    pub snapshot_count: u64,
+    pub(crate) keepalive_min: Duration,
+    pub(crate) snapshot_count: u64,
     pub catch_up_entries: u64,
-    pub wals_max: usize,
-    pub snapshots_max: usize,
-    pub auto_compaction: AutoCompaction,
+    pub(crate) wals_max: usize,
+    pub(crate) snapshots_max: usize,
+    pub(crate) auto_compaction: AutoCompaction,
     pub compact_records: usize,
-    pub compact_pause_ms: u64,
-    pub watch_progress_interval_ms: u64,
+    pub(crate) compact_pause_ms: u64,
+    pub(crate) watch_progress_interval_ms: u64,
     pub lease_checkpoint: bool,
     pub gates: Gates,
     /// Time between two comparisons of all data with the other members. Zero: never.
-    pub corrupt_check_time: Duration,
+    pub(crate) corrupt_check_time: Duration,
     /// Time between two comparisons of the hashes that compactions leave. Zero: never.
-    pub compact_hash_check_time: Duration,
+    pub(crate) compact_hash_check_time: Duration,
     /// Whether this restart removes all other members from the cluster.
-    pub force_new_cluster: bool,
+    pub(crate) force_new_cluster: bool,
     /// TTL of a simple token after its last use. 0 disables simple tokens.
-    pub auth_token_ttl_ms: u64,
+    pub(crate) auth_token_ttl_ms: u64,
     /// Keys for JWTs. With `None`, simple tokens are used, which members store.
-    pub jwt: Option<Arc<JwtProvider>>,
-    pub bcrypt_cost: u32,
+    pub(crate) jwt: Option<Arc<JwtProvider>>,
+    pub(crate) bcrypt_cost: u32,
     /// Time between two checks whether a downgrade is complete. `None`: never.
-    pub downgrade_check_ms: Option<u64>,
-    pub no_fsync: bool,
+    pub(crate) downgrade_check_ms: Option<u64>,
+    pub(crate) no_fsync: bool,
     /// Whether the paths of Go's profiler are served. With `is_debugging` there are more of them.
-    pub pprof: bool,
-    pub is_debugging: bool,
+    pub(crate) pprof: bool,
+    pub(crate) is_debugging: bool,
     /// Whether metrics include how long each gRPC method takes.
-    pub metrics_extensive: bool,
+    pub(crate) metrics_extensive: bool,
     /// Threshold above which applying a request counts as slow.
-    pub warning_apply_ms: u64,
+    pub(crate) warning_apply_ms: u64,
     /// Threshold above which a request is logged as slow.
-    pub warning_request_ms: u64,
+    pub(crate) warning_request_ms: u64,
     /// Whether the memory of the process is locked, so that it cannot be swapped out.
-    pub locks_memory: bool,
+    pub(crate) locks_memory: bool,
     /// Number of I/O threads for client connections. 0 means as many as the process may use.
-    pub connection_threads: usize,
+    pub(crate) connection_threads: usize,
     /// Whether the JSON gateway under `/v3/` is served.
-    pub gateway: bool,
+    pub(crate) gateway: bool,
     /// Origins that browsers may send requests from. Empty, or with `*`: all.
-    pub cors: Vec<String>,
+    pub(crate) cors: Vec<String>,
     /// Host names that requests without TLS may name. Empty, or with `*`: all.
-    pub host_whitelist: Vec<String>,
+    pub(crate) host_whitelist: Vec<String>,
     pub client_tls: tls::Options,
     pub peer_tls: tls::Options,
-    pub reuse_port: bool,
-    pub reuse_address: bool,
+    pub(crate) reuse_port: bool,
     /// Export of request spans. `None`: off.
     pub tracing: Option<TracingConfig>,
     /// Whether clients are served before there is a leader.
-    pub serves_without_leader: bool,
+    pub(crate) serves_without_leader: bool,
     /// Recording of everything that the node receives. `None`: off.
-    pub flight_recorder: Option<norn_flight::Options>,
+    pub(crate) flight_recorder: Option<norn_flight::Options>,
     /// The cluster version does not rise above this one, as (major, minor).
-    pub max_cluster_version: Option<(u64, u64)>,
+    pub(crate) max_cluster_version: Option<(u64, u64)>,
     /// Bytes of memory that may be held for clients. `None`: a share of the memory limit.
-    pub memory_budget: Option<u64>,
-    pub audit_log: Option<AuditLogConfig>,
+    pub(crate) memory_budget: Option<u64>,
+    pub(crate) audit_log: Option<AuditLogConfig>,
     /// The flags that this configuration was made from, for the first log line.
     pub flags: FlagValues,
     /// Warnings to log at startup.
@@ -144,7 +143,7 @@ pub struct MemberConfig {
 pub struct AuditLogConfig {
     pub path: PathBuf,
     /// The rotation settings, in etcd's JSON format.
-    pub rotation_json: String,
+    pub(crate) rotation_json: String,
 }
 
 impl AuditLogConfig {
@@ -264,7 +263,6 @@ impl MemberConfig {
             client_tls,
             peer_tls: tls::Options::for_peers(values)?,
             reuse_port: values.bool("socket-reuse-port"),
-            reuse_address: values.bool("socket-reuse-address"),
             tracing: TracingConfig::from_flags(values)?,
             serves_without_leader: values.bool("serve-without-leader"),
             flight_recorder: flight_recorder(values),

@@ -129,7 +129,7 @@ enum Verifier {
 }
 
 #[derive(Debug)]
-pub struct JwtProvider {
+pub(crate) struct JwtProvider {
     method: String,
     /// `None`: this member can check tokens, but not issue them.
     signer: Option<Signer>,
@@ -139,7 +139,7 @@ pub struct JwtProvider {
 
 /// The user of a token, and the auth revision at which it was issued.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Claims {
+pub(crate) struct Claims {
     pub user: String,
     pub revision: u64,
 }
@@ -163,7 +163,7 @@ impl JwtProvider {
     ///
     /// # Errors
     /// An option is wrong, or a key file does not fit the method.
-    pub fn from_flag(flag: &str) -> Result<Option<JwtProvider>, JwtError> {
+    pub(crate) fn from_flag(flag: &str) -> Result<Option<JwtProvider>, JwtError> {
         let mut options = flag.split(',');
         if options.next() != Some("jwt") {
             return Ok(None);
@@ -242,7 +242,7 @@ impl JwtProvider {
     }
 
     /// Issues a token. `None` if this member has no private key. `now` is Unix time.
-    pub fn issue(&self, claims: &Claims, now: Duration) -> Option<String> {
+    pub(crate) fn issue(&self, claims: &Claims, now: Duration) -> Option<String> {
         let header = serde_json::json!({ "alg": self.method, "typ": "JWT" });
         let body = serde_json::json!({
             "username": claims.user,
@@ -258,13 +258,17 @@ impl JwtProvider {
 
     /// Verifies a token. `None` if it was not signed with our key and method, has expired, or is
     /// not valid yet.
-    pub fn claims(&self, token: &str, now: Duration) -> Option<Claims> {
+    pub(crate) fn claims(&self, token: &str, now: Duration) -> Option<Claims> {
         self.claims_and_expiry(token, now).map(|(claims, _)| claims)
     }
 
     /// Verifies a token, and also returns its expiry as Unix time. That is `Duration::MAX` for a
     /// token that never expires.
-    pub fn claims_and_expiry(&self, token: &str, now: Duration) -> Option<(Claims, Duration)> {
+    pub(crate) fn claims_and_expiry(
+        &self,
+        token: &str,
+        now: Duration,
+    ) -> Option<(Claims, Duration)> {
         let body = self.authentic_body(token)?;
 
         // etcd checks only these two of the registered claims. It ignores `iat`, `aud` and `iss`.

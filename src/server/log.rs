@@ -349,8 +349,3 @@ impl fmt::Display for JsonFields<'_> {
         Ok(())
     }
 }
-
-/// A time in the format of [`norn_go::timestamp`].
-pub fn timestamp(unix_seconds: u64, micros: u32) -> String {
-    norn_go::timestamp(Duration::new(unix_seconds, micros.saturating_mul(1_000)))
-}

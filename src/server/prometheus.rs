@@ -3,5 +3,5 @@
 mod histogram;
 mod page;
 
-pub use histogram::Histogram;
-pub use page::MetricsPage;
+pub(crate) use histogram::Histogram;
+pub(crate) use page::MetricsPage;

@@ -11,7 +11,7 @@ pub(crate) mod table;
 use http::Method;
 
 pub(crate) use self::methods::GrpcMethod;
-pub use self::methods::{Recipe, Route};
+pub(crate) use self::methods::{Recipe, Route};
 pub(crate) use self::table::METHODS;
 
 /// The credential that a route needs while authentication is on. A port with a trusted CA demands a

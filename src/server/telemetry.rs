@@ -4,7 +4,7 @@
 pub(crate) mod activity;
 pub(crate) mod attribution;
 pub(crate) mod audit;
-pub mod metrics;
+pub(crate) mod metrics;
 mod protobuf;
 pub(crate) mod slow_log;
 pub(crate) mod spans;

@@ -52,19 +52,27 @@
 
 #![warn(missing_docs)]
 
+#[doc(hidden)]
 pub mod bbolt;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
 pub mod disk;
 mod gather;
+#[doc(hidden)]
 pub mod identity;
 pub mod mem_disk;
+#[doc(hidden)]
 pub mod placeholder;
+#[doc(hidden)]
 pub mod quarantine;
+#[doc(hidden)]
 pub mod revlog;
 mod rewrite_unsynced;
+#[doc(hidden)]
 pub mod salvage;
+#[doc(hidden)]
 pub mod scrub;
+#[doc(hidden)]
 pub mod snap_file;
 pub mod wal;
 mod wire;
@@ -75,6 +83,7 @@ pub use disk::{
 pub use mem_disk::{MemDisk, MisdirectedWrite};
 
 /// Advice for the operator when a member cannot access its files.
+#[doc(hidden)]
 pub const ACCESS_REMEDY: &str = "Check that the disk is mounted and works, and that the user of this process owns the whole data \
      directory (chown -R)";
 

@@ -10,11 +10,11 @@ use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 
 /// Maximum size of the earlier entries kept when a new one is added: half the default quota. The
 /// newest entry is kept whatever its size.
-pub const BYTES_MAX: u64 = 1 << 30;
+pub(crate) const BYTES_MAX: u64 = 1 << 30;
 /// Maximum number of entries. Most are the few unsynced bytes left by a power failure.
-pub const ENTRIES_MAX: usize = 32;
+pub(crate) const ENTRIES_MAX: usize = 32;
 /// Maximum number of WAL segment copies. Each has up to 64 MB, on a disk that may be small.
-pub const WAL_COPIES_MAX: usize = 4;
+pub(crate) const WAL_COPIES_MAX: usize = 4;
 
 const COPY_CHUNK_BYTES: Knob<usize> = Knob::new(1 << 20, 500..=4_000);
 

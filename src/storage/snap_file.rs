@@ -173,21 +173,10 @@ pub fn load_newest(
 
 /// Emits the removal of all but the newest `max` `.snap` files, and likewise of `.snap.db` files.
 /// Files for which `is_wanted` is true stay. If `max` is 0, all files stay.
+///
+/// Files beyond the log index `last` are kept and not counted. Their writes may be in flight, and
+/// the result must not depend on the disk's progress.
 pub fn purge(
-    disk: &impl DiskRead,
-    dir: &FileName,
-    max: usize,
-    is_wanted: &dyn Fn(&FileName) -> bool,
-    ops: &mut Vec<DiskOp>,
-) -> Result<(), DiskError> {
-    // No index is beyond `u64::MAX`, so every file is counted.
-    purge_up_to(disk, dir, u64::MAX, max, is_wanted, ops)
-}
-
-/// Like [`purge`], but files beyond the log index `last` are kept and not counted. Their writes may
-/// be in flight, and the result must not depend on the disk's progress. If `max` is 0, all files
-/// stay.
-pub fn purge_up_to(
     disk: &impl DiskRead,
     dir: &FileName,
     last: u64,
@@ -281,7 +270,7 @@ mod tests {
     fn purge_ignores_snapshots_in_flight() {
         let disk = disk_with(&[(1, 5), (2, 9), (2, 10)]);
         let mut ops = Vec::new();
-        purge_up_to(&disk, &dir(), 9, 1, &|_| false, &mut ops).unwrap();
+        purge(&disk, &dir(), 9, 1, &|_| false, &mut ops).unwrap();
         let oldest = SnapName { term: 1, index: 5 }.file(&dir());
         assert!(matches!(&ops[..], [DiskOp::Remove { file }] if *file == oldest), "{ops:?}");
     }
@@ -295,7 +284,7 @@ mod tests {
         }
         let mut ops = Vec::new();
         let is_wanted = |file: &FileName| file.base() == wanted;
-        purge(&disk, &dir(), 1, &is_wanted, &mut ops).unwrap();
+        purge(&disk, &dir(), u64::MAX, 1, &is_wanted, &mut ops).unwrap();
 
         for op in &ops {
             disk.execute(op).unwrap();

@@ -16,7 +16,7 @@ use crate::files::FileError;
 
 /// Length of the SHA-256 that `snapshot save` appends to a database, whose own size is a multiple
 /// of 512 bytes.
-pub const CHECKSUM_BYTES: u64 = 32;
+pub(crate) const CHECKSUM_BYTES: u64 = 32;
 
 /// Number of bytes that are written at a time.
 const WRITE_BYTES: usize = 1 << 20;
@@ -248,9 +248,9 @@ pub(crate) fn append_checksum(path: &Path) -> Result<(), FileError> {
 #[derive(Default)]
 pub struct BucketEdit {
     /// Whether the original content of the bucket is dropped.
-    pub clears: bool,
-    pub deletes: BTreeSet<Bytes>,
-    pub puts: BTreeMap<Bytes, Bytes>,
+    pub(crate) clears: bool,
+    pub(crate) deletes: BTreeSet<Bytes>,
+    pub(crate) puts: BTreeMap<Bytes, Bytes>,
 }
 
 impl BucketEdit {

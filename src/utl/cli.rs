@@ -1,5 +1,5 @@
 //! The command line: its grammar, the arguments that commands share, and the output formats.
 
-pub mod arguments;
+pub(crate) mod arguments;
 pub mod flag_defaults;
-pub mod output;
+pub(crate) mod output;

@@ -156,7 +156,7 @@ fn export(line: &CommandLine) -> CommandResult {
         ));
     }
 
-    let exported = export::export_for(from, &to, lock_timeout(line), target);
+    let exported = export::export(from, &to, lock_timeout(line), target);
     let exported = exported.map_err(command_error)?;
     ownership::log_ownership(&to);
     println!(

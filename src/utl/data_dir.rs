@@ -1,10 +1,10 @@
 //! Creates, opens and converts the data directory of a member that is not running.
 
-pub mod bootstrap;
-pub mod defrag;
-pub mod export;
+pub(crate) mod bootstrap;
+pub(crate) mod defrag;
+pub(crate) mod export;
 mod member_error;
-pub mod migrate;
+pub(crate) mod migrate;
 pub mod offline_member;
 pub(crate) mod placeholder;
 pub mod source;

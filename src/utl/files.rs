@@ -4,4 +4,4 @@ mod error;
 pub(crate) mod ownership;
 pub(crate) mod replace;
 
-pub use error::{FileError, go_error_message};
+pub(crate) use error::FileError;

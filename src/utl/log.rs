@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Writes a line of the form `time, level, text, {"name":"value"}`, separated by tabs. Hexadecimal
 /// numbers are in quotes, like text.
-pub fn line(level: &str, text: &str, fields: &[(&str, &str)]) {
+pub(crate) fn line(level: &str, text: &str, fields: &[(&str, &str)]) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let time = norn_go::timestamp(now);
     let time = format!("{}Z", time.split('.').next().unwrap_or_default());

@@ -25,7 +25,6 @@ mod selection;
 mod users;
 mod users_choice;
 
-pub use candidate::{Candidate, DataLoss, choose};
+pub use candidate::Candidate;
 pub use command::run;
 pub use error::RecoveryError;
-pub use replacement::replace_member;

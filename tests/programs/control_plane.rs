@@ -126,7 +126,7 @@ async fn run(options: Options) -> Vec<String> {
 }
 
 #[derive(Default)]
-pub struct Report {
+pub(crate) struct Report {
     only: String,
     steps: usize,
     problems: Vec<String>,
@@ -135,7 +135,7 @@ pub struct Report {
 impl Report {
     /// Runs a step, and prints how long it took and how much CPU time the store used. A failed step
     /// is recorded as a problem, and later steps still run.
-    pub async fn step<T>(
+    pub(crate) async fn step<T>(
         &mut self,
         cluster: &mut ControlPlane,
         name: &str,
@@ -158,17 +158,17 @@ impl Report {
         done.map_err(|problem| self.problems.push(format!("{name}: {problem}"))).ok()
     }
 
-    pub fn steps(&self) -> usize {
+    pub(crate) fn steps(&self) -> usize {
         self.steps
     }
 
-    pub fn add(&mut self, step: &str, problems: Vec<String>) {
+    pub(crate) fn add(&mut self, step: &str, problems: Vec<String>) {
         self.problems.extend(problems.into_iter().map(|problem| format!("{step}: {problem}")));
     }
 }
 
 /// Retries `attempt` until it succeeds. After `limit`, returns its last error.
-pub async fn wait_for<T>(
+pub(crate) async fn wait_for<T>(
     what: &str,
     limit: Duration,
     mut attempt: impl AsyncFnMut() -> Result<T, String>,

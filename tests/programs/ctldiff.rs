@@ -29,7 +29,7 @@ use crate::ctldiff::side::{ScriptRunner, Tools};
 
 /// Parts of the output that may differ between two runs of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AllowedVariation {
+pub(crate) enum AllowedVariation {
     Nothing,
     /// Members are added. Their IDs are derived from the clock, so their order differs.
     Members,

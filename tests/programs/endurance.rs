@@ -22,7 +22,7 @@ use norn_tests::program;
 use norn_tests::{Cluster, ServerSetup};
 
 /// Number of events that the watches of `--cost` get.
-pub const EVENTS: usize = 5_000;
+pub(crate) const EVENTS: usize = 5_000;
 /// How long all members run before the next one is killed.
 const KILL_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -11,14 +11,14 @@ const BYTES_SLACK: usize = 64 << 10;
 /// Responses by which a full stream may exceed its limit, for the simulator's clients. Responses to
 /// requests are always queued, and many watches may share a stream. One event can also take 16
 /// parts.
-pub const RESPONSE_SLACK: usize = 64;
+pub(crate) const RESPONSE_SLACK: usize = 64;
 /// The slack in responses for real clients. The server checks the count only once per this many
 /// requests.
-pub const RESPONSE_SLACK_REAL: usize = 64;
+pub(crate) const RESPONSE_SLACK_REAL: usize = 64;
 
 /// Checks the queues of a member. Call it after every turn. A member that has failed is not
 /// checked: it does nothing more, and still holds what it read when it started.
-pub fn check_limits<R: Reader>(node: &Node<R>, response_slack: usize) -> CheckResult {
+pub(crate) fn check_limits<R: Reader>(node: &Node<R>, response_slack: usize) -> CheckResult {
     check_limits_with_slack(node, response_slack, BYTES_SLACK)
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn check_limits_with_slack<R: Reader>(
 
 /// Checks that a member has no calls whose clients are gone. Call it after every turn, with the
 /// number of calls that clients still wait for.
-pub fn check_abandoned_calls<R: Reader>(
+pub(crate) fn check_abandoned_calls<R: Reader>(
     node: &Node<R>,
     calls: impl FnOnce() -> usize,
 ) -> CheckResult {

@@ -4,12 +4,12 @@
 use crate::event_log::history::{CheckResult, Failure};
 
 /// A member's applied index, term and leader.
-pub type MemberProgress = (u64, u64, u64);
+pub(crate) type MemberProgress = (u64, u64, u64);
 
 /// State of a cluster some time after all faults have ended.
 #[derive(Debug)]
-pub struct ClusterStatus {
-    pub waited_us: u64,
+pub(crate) struct ClusterStatus {
+    pub(crate) waited_us: u64,
     /// Per member: whether a new write through it was acknowledged, and its state. `None`: it does
     /// not run.
     pub members: Vec<(bool, Option<MemberProgress>)>,
@@ -17,7 +17,7 @@ pub struct ClusterStatus {
 
 impl ClusterStatus {
     /// Whether every member runs, has served a write, and has the same progress as the others.
-    pub fn is_converged(&self) -> bool {
+    pub(crate) fn is_converged(&self) -> bool {
         let first = self.members.first().and_then(|member| member.1);
         self.members
             .iter()
@@ -26,7 +26,7 @@ impl ClusterStatus {
 }
 
 /// Fails if the cluster has not converged after more than `bound_us` without faults.
-pub fn check(status: &ClusterStatus, bound_us: u64) -> CheckResult {
+pub(crate) fn check(status: &ClusterStatus, bound_us: u64) -> CheckResult {
     if status.is_converged() || status.waited_us <= bound_us {
         return Ok(());
     }

@@ -56,25 +56,25 @@ impl CommittedLog<'_> {
 
 /// Durable state of all members, and the log as far as any member has committed it.
 #[derive(Default)]
-pub struct DurableStateCheck {
+pub(crate) struct DurableStateCheck {
     members: BTreeMap<u64, DurableState>,
     /// Term of each committed entry, by index.
     committed: BTreeMap<u64, u64>,
     /// Highest committed index, by the term of the member that saw it first.
     by_term: BTreeMap<u64, u64>,
     /// True if some members are not observed. Their disks may be part of a majority.
-    pub misses_some: bool,
+    pub(crate) misses_some: bool,
     /// Members whose last writes were not observed. Each is cleared at its next start.
     unobserved: BTreeSet<u64>,
 }
 
 impl DurableStateCheck {
-    pub fn mark_unobserved(&mut self, id: u64) {
+    pub(crate) fn mark_unobserved(&mut self, id: u64) {
         self.unobserved.insert(id);
     }
 
     /// Notes a start, so that the member's next state is checked for what the restart has lost.
-    pub fn on_restart(&mut self, id: u64) {
+    pub(crate) fn on_restart(&mut self, id: u64) {
         self.unobserved.remove(&id);
         let disk = self.members.entry(id).or_default();
         disk.is_fresh = true;
@@ -83,7 +83,7 @@ impl DurableStateCheck {
 
     /// Checks a member. Call it after every turn. `is_elected`: the member leads, and this term had
     /// no leader before.
-    pub fn observe<R: Reader>(&mut self, node: &Node<R>, is_elected: bool) -> CheckResult {
+    pub(crate) fn observe<R: Reader>(&mut self, node: &Node<R>, is_elected: bool) -> CheckResult {
         self.observe_raft(node.raft(), node.applied(), is_elected)
     }
 

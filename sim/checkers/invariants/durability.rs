@@ -11,7 +11,7 @@ use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse,
 use crate::workload::{bank, key_requests, lock};
 
 /// Checks that no write is applied twice, every acknowledged one is applied, and no refused one is.
-pub fn check(ops: &[Op], model: &Model) -> CheckResult {
+pub(crate) fn check(ops: &[Op], model: &Model) -> CheckResult {
     let is_unique = |kv: &&KeyValue| kv.version > 0 && is_unique(kv);
     let mut written = BTreeSet::new();
     for kv in model.events.values().flatten().filter(is_unique) {

@@ -9,13 +9,13 @@ use crate::checkers::model::Model;
 use crate::event_log::history::{CheckResult, Failure};
 
 /// State that was hashed: revision, compacted revision, and whether a compaction computed the hash.
-pub type HashPoint = (i64, i64, bool);
+pub(crate) type HashPoint = (i64, i64, bool);
 
 /// Checksums of tables, with their names.
-pub type TableChecksums = Vec<(&'static str, u32)>;
+pub(crate) type TableChecksums = Vec<(&'static str, u32)>;
 
 #[derive(Default)]
-pub struct HashCheck {
+pub(crate) struct HashCheck {
     /// Hash of each state, with the first member that reported it.
     hashes: BTreeMap<HashPoint, (u32, usize)>,
     /// By applied index: checksums of the non-key tables, with the first member that reported them.
@@ -26,7 +26,7 @@ pub struct HashCheck {
 impl HashCheck {
     /// Records the first hash of a state, and compares each later hash of that state with the
     /// first.
-    pub fn check_hash(&mut self, node: usize, hashed: HashPoint, hash: u32) -> CheckResult {
+    pub(crate) fn check_hash(&mut self, node: usize, hashed: HashPoint, hash: u32) -> CheckResult {
         let (first, first_node) = *self.hashes.entry(hashed).or_insert((hash, node));
         self.compared += u64::from(first_node != node);
 
@@ -43,7 +43,7 @@ impl HashCheck {
 
     /// Compares the non-key tables at a log index with those of other members. The first report for
     /// an index is kept as the reference.
-    pub fn check_tables(
+    pub(crate) fn check_tables(
         &mut self,
         node: usize,
         (index, tables): (u64, TableChecksums),
@@ -60,7 +60,7 @@ impl HashCheck {
     }
 
     /// Checks that `kvs`, all keys of a member at `revision`, equal those of the model.
-    pub fn check_content(
+    pub(crate) fn check_content(
         node: usize,
         revision: i64,
         kvs: &[KeyValue],

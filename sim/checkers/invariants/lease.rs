@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use crate::checkers::apply_times::ApplyTimes;
+pub(crate) use crate::checkers::apply_times::ApplyTimes;
 use crate::checkers::model::{LeaseLifetime, Model};
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
 
@@ -12,7 +12,12 @@ const RESOLUTION_US: u64 = 5_000;
 
 /// Checks all lease responses. `drift_ppm`: how much faster than real time the members' clocks may
 /// run. `None`: clocks may jump, and durations are not checked.
-pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u64>) -> CheckResult {
+pub(crate) fn check(
+    ops: &[Op],
+    model: &Model,
+    times: &ApplyTimes,
+    drift_ppm: Option<u64>,
+) -> CheckResult {
     // The leases that can only expire. Generated calls, which are not in `ops`, may revoke theirs.
     let mut expiring: BTreeSet<_> = ops
         .iter()
@@ -71,7 +76,10 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u6
 }
 
 /// Checks that no leases are left after a long time without renewals.
-pub fn check_all_expired(lives: &BTreeMap<i64, LeaseLifetime>, waited_us: u64) -> CheckResult {
+pub(crate) fn check_all_expired(
+    lives: &BTreeMap<i64, LeaseLifetime>,
+    waited_us: u64,
+) -> CheckResult {
     let left: Vec<_> = lives.iter().filter(|(_, life)| life.ended.is_none()).collect();
     if left.is_empty() {
         return Ok(());

@@ -85,13 +85,13 @@ impl<'a> Call<'a> {
 
 /// Number of keys searched, and of those whose search was given up.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SearchStats {
+pub(crate) struct SearchStats {
     pub keys: usize,
-    pub given_up: usize,
+    pub(crate) given_up: usize,
 }
 
 /// Searches for a valid order of each key's operations. A search that is given up is only counted.
-pub fn check(ops: &[Op]) -> Result<SearchStats, Failure> {
+pub(crate) fn check(ops: &[Op]) -> Result<SearchStats, Failure> {
     let mut keys: BTreeMap<&Bytes, Vec<Call>> = BTreeMap::new();
     for (key, call) in ops.iter().filter_map(Call::new) {
         keys.entry(key).or_default().push(call);

@@ -31,7 +31,7 @@ struct Progress {
 }
 
 #[derive(Default)]
-pub struct RaftCheck {
+pub(crate) struct RaftCheck {
     response_slack: usize,
     has_real_members: bool,
     /// The leader of each term.
@@ -48,7 +48,7 @@ pub struct RaftCheck {
     disks: DurableStateCheck,
     pub model: Model,
     /// Index of the first applied entry that was not found on any member. The model ends before it.
-    pub lost_at: Option<u64>,
+    pub(crate) lost_at: Option<u64>,
     /// By applied index: the revision, with the first member that reported it.
     revisions: BTreeMap<u64, (i64, u64)>,
     /// Host by member.
@@ -61,7 +61,7 @@ pub struct RaftCheck {
 }
 
 impl RaftCheck {
-    pub fn new() -> RaftCheck {
+    pub(crate) fn new() -> RaftCheck {
         RaftCheck {
             model: Model::new(),
             response_slack: bounds::RESPONSE_SLACK,
@@ -82,7 +82,7 @@ impl RaftCheck {
     }
 
     /// A check for real members. Some of them may not be observed, or not from the beginning.
-    pub fn for_real_members() -> RaftCheck {
+    pub(crate) fn for_real_members() -> RaftCheck {
         let mut check = RaftCheck {
             response_slack: bounds::RESPONSE_SLACK_REAL,
             has_real_members: true,
@@ -93,13 +93,13 @@ impl RaftCheck {
     }
 
     /// Notes that the last writes of a member were not observed.
-    pub fn mark_unobserved(&mut self, id: u64) {
+    pub(crate) fn mark_unobserved(&mut self, id: u64) {
         self.disks.mark_unobserved(id);
     }
 
     /// Records the state that a member starts with. If it does not derive from the log, as after a
     /// restore, responses cannot be compared with the model.
-    pub fn observe_initial_state<R: Reader>(&mut self, node: &Node<R>) {
+    pub(crate) fn observe_initial_state<R: Reader>(&mut self, node: &Node<R>) {
         for index in self.model.applied + 1..=node.applied() {
             // A difference is reported later, when the entry is applied.
             let _ = self.compare_entry(node, index);
@@ -117,45 +117,42 @@ impl RaftCheck {
         }
     }
 
-    pub fn on_restart(&mut self, id: u64) {
+    pub(crate) fn on_restart(&mut self, id: u64) {
         self.last.remove(&id);
         self.disks.on_restart(id);
     }
 
     /// Notes a restart of all members of a host.
-    pub fn on_host_restart(&mut self, host: usize) {
+    #[cfg(madsim)]
+    pub(crate) fn on_host_restart(&mut self, host: usize) {
         self.last.retain(|id, _| self.hosts.get(id) != Some(&host));
         for (id, _) in self.hosts.iter().filter(|(_, member_host)| **member_host == host) {
             self.disks.on_restart(*id);
         }
     }
 
-    pub fn leader_count(&self) -> usize {
+    pub(crate) fn leader_count(&self) -> usize {
         self.leaders.len()
     }
 
-    /// Whether a member was the leader of any term.
-    pub fn has_led(&self, id: u64) -> bool {
-        self.leaders.values().any(|leader| *leader == id)
-    }
-
-    pub fn set_host(&mut self, id: u64, host: usize) {
+    pub(crate) fn set_host(&mut self, id: u64, host: usize) {
         self.hosts.insert(id, host);
         self.responses.deployment.machines.insert(id, host);
     }
 
-    pub fn host_of(&self, id: u64) -> Option<usize> {
+    pub(crate) fn host_of(&self, id: u64) -> Option<usize> {
         self.hosts.get(&id).copied()
     }
 
     /// Host of the leader of a term. `None`: no leader was observed.
-    pub fn leader_of(&self, term: u64) -> Option<usize> {
+    #[cfg(madsim)]
+    pub(crate) fn leader_of(&self, term: u64) -> Option<usize> {
         self.hosts.get(self.leaders.get(&term)?).copied()
     }
 
     /// Checks a member, records its progress, and advances the model by the entries that the member
     /// has applied. Call this after every turn.
-    pub fn observe<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
+    pub(crate) fn observe<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
         let id = node.id();
         let raft = node.raft();
         let term = raft.term().0;
@@ -304,7 +301,7 @@ impl RaftCheck {
     }
 
     /// Index up to which a member's log agrees with the log of the cluster.
-    pub fn common_prefix_with<R: Reader>(&self, node: &Node<R>) -> u64 {
+    pub(crate) fn common_prefix_with<R: Reader>(&self, node: &Node<R>) -> u64 {
         let is_same = |index: &u64| {
             node.raft().entry(Index(*index)).is_some_and(|entry| self.log.get(index) == Some(entry))
         };

@@ -8,7 +8,7 @@ use crate::checkers::model::view::ModelView;
 use crate::event_log::difference::first_difference;
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
 
-pub fn check(ops: &[Op], model: &Model) -> CheckResult {
+pub(crate) fn check(ops: &[Op], model: &Model) -> CheckResult {
     check_real_time_order(ops)?;
     check_monotonic_reads(ops)?;
     check_compaction(ops)?;

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use norn_node::{Member, Node, Reader};
-use norn_proto::authpb::Permission;
 
 use crate::checkers::model::Model;
 use crate::checkers::model::state::ModelState;
@@ -63,7 +62,7 @@ fn describe_suspects(failure: &Failure, model: &Model, matched_at: u64, applied:
 /// Checks a member's count of log bytes, and that its index and its disk have equally many
 /// revisions, except during a compaction. Then compares the member's state with the model's. Only
 /// that comparison is skipped if the member has applied more than the model.
-pub fn check<R: Reader>(host: usize, node: &Node<R>, model: &Model) -> CheckResult {
+pub(crate) fn check<R: Reader>(host: usize, node: &Node<R>, model: &Model) -> CheckResult {
     check_log_bytes(host, node)?;
 
     let (known, kept) = node.revision_counts();
@@ -206,10 +205,4 @@ fn check_log_bytes<R: Reader>(host: usize, node: &Node<R>) -> CheckResult {
 
     let detail = format!("n{} counts {counted} bytes in a log of {bytes}", host + 1);
     Err(Failure::new("A member's state matches the committed log.", detail))
-}
-
-/// Sorts permissions by key and range.
-pub fn sorted(mut permissions: Vec<Permission>) -> Vec<Permission> {
-    permissions.sort_by(|a, b| (&a.key, &a.range_end).cmp(&(&b.key, &b.range_end)));
-    permissions
 }

@@ -5,16 +5,16 @@ use norn_node::parse_version;
 use crate::event_log::history::Failure;
 
 /// The version that all members end up with. `OLDER` is the downgrade target.
-pub const NEWEST: (u64, u64) = (3, 7);
-pub const OLDER: (u64, u64) = (3, 6);
+pub(crate) const NEWEST: (u64, u64) = (3, 7);
+pub(crate) const OLDER: (u64, u64) = (3, 6);
 
 /// Whether a member knows that the cluster has the newest version.
-pub fn is_newest(cluster_version: Option<&str>) -> bool {
+pub(crate) fn is_newest(cluster_version: Option<&str>) -> bool {
     cluster_version.and_then(parse_version) == Some(NEWEST)
 }
 
 /// The failure for a member that reports an old cluster version for too long.
-pub fn stale_version_failure(node: usize, cluster_version: Option<&str>) -> Failure {
+pub(crate) fn stale_version_failure(node: usize, cluster_version: Option<&str>) -> Failure {
     let invariant = "Without a downgrade, the cluster version is that of the members.";
     Failure::new(invariant, format!("n{}: {cluster_version:?}", node + 1))
 }

@@ -16,24 +16,18 @@ pub(crate) struct Expectation {
     pub has_previous: bool,
 }
 
-/// Checks all responses to a watcher that has asked for previous values. `until`: the watcher must
-/// have received everything up to this revision.
-pub fn check(watch: &WatchHistory, model: &Model, until: Option<i64>) -> CheckResult {
-    check_now(watch, model, Expectation { until, has_previous: true })
-}
-
 /// Checks all responses to a watcher. Every compaction until now may explain a gap.
 pub(crate) fn check_now(
     watch: &WatchHistory,
     model: &Model,
     expectation: Expectation,
 ) -> CheckResult {
-    check_with_compactions(watch, model, expectation, |_| model.compacted)
+    check(watch, model, expectation, |_| model.compacted)
 }
 
 /// Like [`check_now`], after the end of the watch. `compacted_at` gives the compacted revision at
 /// the time of the n-th response, because a later compaction excuses nothing.
-pub(crate) fn check_with_compactions(
+pub(crate) fn check(
     watch: &WatchHistory,
     model: &Model,
     expectation: Expectation,

@@ -10,7 +10,7 @@ use crate::checkers::model::Model;
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
 use crate::workload::{append, bank, election, lock};
 
-pub fn check(ops: &[Op], model: &Model) -> CheckResult {
+pub(crate) fn check(ops: &[Op], model: &Model) -> CheckResult {
     check_bank_totals(ops)?;
     check_list_prefixes(ops)?;
     check_mutual_exclusion(model)?;

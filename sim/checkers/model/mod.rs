@@ -3,12 +3,11 @@
 
 pub(crate) mod state;
 pub(crate) mod tables;
-pub mod users;
+pub(crate) mod users;
 pub(crate) mod validation;
-pub mod view;
+pub(crate) mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Included};
 
 use bytes::Bytes;
 use norn_node::{AuthRequest, Command, Error};
@@ -27,16 +26,16 @@ use crate::workload::rpc::{Request, Response};
 const TTL_MAX: i64 = 9_000_000_000;
 
 #[derive(Default)]
-pub struct Model {
+pub(crate) struct Model {
     /// Index of the last entry that the model has applied.
     pub applied: u64,
     pub revision: i64,
     pub compacted: i64,
     pub leases: BTreeMap<i64, BTreeSet<Bytes>>,
     /// Active alarms, as (kind, member).
-    pub alarms: BTreeSet<(i32, u64)>,
+    pub(crate) alarms: BTreeSet<(i32, u64)>,
     /// The lifetime of every lease that ever existed.
-    pub lives: BTreeMap<i64, LeaseLifetime>,
+    pub(crate) lives: BTreeMap<i64, LeaseLifetime>,
     /// By revision: the changes, in order. `version` 0 is a delete.
     pub events: BTreeMap<i64, Vec<KeyValue>>,
     /// By key: its states by revision.
@@ -44,13 +43,13 @@ pub struct Model {
     pub users: AuthModel,
     /// Token invalidations: the log index, and the user whose tokens were invalidated (`None`: all
     /// users).
-    pub token_ends: Vec<(u64, Option<String>)>,
+    pub(crate) token_ends: Vec<(u64, Option<String>)>,
     /// The auth state after each change, by log index.
-    pub users_at: BTreeMap<u64, AuthModel>,
+    pub(crate) users_at: BTreeMap<u64, AuthModel>,
     /// The cluster version after each change, by log index.
-    pub version_at: BTreeMap<u64, String>,
+    pub(crate) version_at: BTreeMap<u64, String>,
     /// The revision and compacted revision after each log index.
-    pub at_index: BTreeMap<u64, (i64, i64)>,
+    pub(crate) at_index: BTreeMap<u64, (i64, i64)>,
     tables: Tables,
     /// The tables after each change, by log index.
     tables_at: BTreeMap<u64, Tables>,
@@ -77,16 +76,16 @@ pub(crate) struct Lease {
 
 /// A lease's lifetime, as the log indexes of its grant and its revocation.
 #[derive(Clone, Copy, Debug)]
-pub struct LeaseLifetime {
+pub(crate) struct LeaseLifetime {
     pub granted: u64,
-    pub ended: Option<u64>,
+    pub(crate) ended: Option<u64>,
     /// The lease was granted again after it ended, because its client retried the request.
-    pub is_again: bool,
+    pub(crate) is_again: bool,
 }
 
 impl Model {
     /// The state of a new cluster: revision 1, and compacted revision -1, which means none.
-    pub fn new() -> Model {
+    pub(crate) fn new() -> Model {
         Model {
             revision: 1,
             compacted: -1,
@@ -122,13 +121,13 @@ impl Model {
     }
 
     /// All keys as of a revision.
-    pub fn at(&self, revision: i64) -> Vec<KeyValue> {
+    pub(crate) fn at(&self, revision: i64) -> Vec<KeyValue> {
         let newest =
             |states: &BTreeMap<i64, KeyValue>| newest_value(states.range(..=revision).next_back());
         self.states.values().filter_map(newest).collect()
     }
 
-    pub fn get_at(&self, key: &[u8], revision: i64) -> Option<KeyValue> {
+    pub(crate) fn get_at(&self, key: &[u8], revision: i64) -> Option<KeyValue> {
         newest_value(self.states.get(key)?.range(..=revision).next_back())
     }
 
@@ -144,7 +143,7 @@ impl Model {
     }
 
     /// The keys of a request's range as of a revision.
-    pub fn in_range(&self, key: &[u8], end: &[u8], revision: i64) -> Vec<KeyValue> {
+    pub(crate) fn in_range(&self, key: &[u8], end: &[u8], revision: i64) -> Vec<KeyValue> {
         if end.is_empty() {
             return self.get_at(key, revision).into_iter().collect();
         }
@@ -157,7 +156,7 @@ impl Model {
 
     /// Applies the next committed entry, and records the state after it. For a client's request,
     /// also records the result that the client must get.
-    pub fn apply_entry(&mut self, index: u64, entry: &Entry) {
+    pub(crate) fn apply_entry(&mut self, index: u64, entry: &Entry) {
         assert_eq!(index, self.applied + 1, "entries are applied without gaps");
         self.applied = index;
         self.tables.term = entry.term.0;
@@ -297,14 +296,6 @@ impl Model {
             _ => return,
         };
         self.token_ends.push((self.applied, user));
-    }
-
-    /// Every auth state between two log indexes: the one at `from`, and all later ones up to
-    /// `until`.
-    pub fn users_between(&self, from: u64, until: u64) -> impl Iterator<Item = &AuthModel> {
-        let first = self.users_at.range(..=from).next_back().map(|(_, users)| users);
-        let later = self.users_at.range((Excluded(from), Included(until))).map(|(_, users)| users);
-        first.into_iter().chain(later)
     }
 
     /// Records a lease's state as of the current entry. `None` means that the lease has ended.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use norn_node::{AuthRequest, Error};
+use norn_node::Error;
 use norn_proto::authpb::{Permission, permission};
 use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request as TxnOp;
@@ -16,16 +16,16 @@ use crate::workload::rpc::Request;
 pub(crate) const ROOT: &str = "root";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub(crate) enum Access {
     Read,
     Write,
 }
 
 /// A permission that a request needs: access to a key or a range, in the request's encoding.
-pub type RequiredPermission = (Access, Bytes, Bytes);
+pub(crate) type RequiredPermission = (Access, Bytes, Bytes);
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct AuthModel {
+pub(crate) struct AuthModel {
     pub is_enabled: bool,
     /// The auth revision. Every change increments it.
     pub revision: u64,
@@ -56,7 +56,7 @@ impl AuthModel {
     }
 
     /// Whether a user has a permission now, regardless of when the request was made.
-    pub fn is_permitted(&self, name: &str, (access, key, end): &RequiredPermission) -> bool {
+    pub(crate) fn is_permitted(&self, name: &str, (access, key, end): &RequiredPermission) -> bool {
         if !self.is_enabled || self.is_root(name) {
             return true;
         }
@@ -96,29 +96,6 @@ impl AuthModel {
         are_all_granted
             && (!is_unbounded(end)
                 || granted.iter().any(|permission| is_unbounded(&permission.range_end)))
-    }
-
-    /// Whether a user's log entry may be applied. A request authenticated before the last auth
-    /// change is rejected, and its client must retry.
-    pub fn may_apply(&self, name: &str, revision: u64, needs: &[RequiredPermission]) -> bool {
-        // An anonymous caller has auth revision 0.
-        let is_late = revision == 0 || revision < self.revision;
-        !self.is_enabled || needs.iter().all(|need| !is_late && self.is_permitted(name, need))
-    }
-
-    /// Whether a user may revoke a lease with these keys. The server revokes leases, too, as root,
-    /// at any time.
-    pub fn may_revoke(&self, name: &str, revision: u64, keys: &BTreeSet<Bytes>) -> bool {
-        let needs: Vec<RequiredPermission> = keys.iter().map(needed_to_write).collect();
-        self.is_root(name) || self.may_apply(name, revision, &needs)
-    }
-
-    /// Applies a request. Returns whether it has changed anything.
-    pub fn apply(&mut self, name: &str, request: &AuthRequest) -> bool {
-        let before = self.clone();
-        let request = super::client_request(request.clone());
-        let result = self.check_root(name).and_then(|()| self.change(&request));
-        result.is_ok() && *self != before
     }
 
     /// Applies a request of root. Returns false if the request only reads.
@@ -217,13 +194,13 @@ fn needed_to_write(key: &Bytes) -> RequiredPermission {
     (Access::Write, key.clone(), Bytes::new())
 }
 
-pub fn needed_for_range(request: &pb::RangeRequest) -> RequiredPermission {
+pub(crate) fn needed_for_range(request: &pb::RangeRequest) -> RequiredPermission {
     (Access::Read, request.key.clone(), request.range_end.clone())
 }
 
 /// Permissions for a put. `attached`: the keys of its lease. The user must be able to write them
 /// all, because revoking the lease deletes them.
-pub fn needed_for_put(
+pub(crate) fn needed_for_put(
     request: &pb::PutRequest,
     attached: &BTreeSet<Bytes>,
 ) -> Vec<RequiredPermission> {
@@ -235,7 +212,7 @@ pub fn needed_for_put(
     needs
 }
 
-pub fn needed_for_delete(request: &pb::DeleteRangeRequest) -> Vec<RequiredPermission> {
+pub(crate) fn needed_for_delete(request: &pb::DeleteRangeRequest) -> Vec<RequiredPermission> {
     let mut needs = vec![(Access::Write, request.key.clone(), request.range_end.clone())];
     if request.prev_kv {
         needs.push((Access::Read, request.key.clone(), request.range_end.clone()));
@@ -244,7 +221,7 @@ pub fn needed_for_delete(request: &pb::DeleteRangeRequest) -> Vec<RequiredPermis
 }
 
 /// Permissions for everything in a transaction, in both of its branches.
-pub fn needed_for_txn(
+pub(crate) fn needed_for_txn(
     request: &pb::TxnRequest,
     leases: &BTreeMap<i64, BTreeSet<Bytes>>,
 ) -> Vec<RequiredPermission> {

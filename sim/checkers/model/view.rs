@@ -15,7 +15,7 @@ use pb::response_op::Response;
 
 use super::Model;
 use super::validation::has_filters;
-pub use crate::event_log::watch_history::range_contains;
+pub(crate) use crate::event_log::watch_history::range_contains;
 
 /// Why the model rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl From<Rejection> for Error {
     }
 }
 
-pub struct ModelView<'a> {
+pub(crate) struct ModelView<'a> {
     model: &'a Model,
     base: i64,
     compacted: i64,
@@ -53,13 +53,8 @@ pub struct ModelView<'a> {
 }
 
 impl<'a> ModelView<'a> {
-    /// The state that the next log entry is applied to.
-    pub fn now(model: &'a Model) -> ModelView<'a> {
-        ModelView { may_reject: true, ..ModelView::at(model, model.revision) }
-    }
-
     /// The state at an earlier revision, for replaying a request that was accepted then.
-    pub fn at(model: &'a Model, base: i64) -> ModelView<'a> {
+    pub(crate) fn at(model: &'a Model, base: i64) -> ModelView<'a> {
         ModelView {
             model,
             base,
@@ -109,7 +104,7 @@ impl<'a> ModelView<'a> {
 
     /// Evaluates a range request. Revision 0 or below reads this view, and a limit or a maximum of
     /// 0 is not set.
-    pub fn range(&self, request: &pb::RangeRequest) -> pb::RangeResponse {
+    pub(crate) fn range(&self, request: &pb::RangeRequest) -> pb::RangeResponse {
         let mut kvs = match request.revision {
             ..=0 => self.keys_in(&request.key, &request.range_end),
             at => self.model.in_range(&request.key, &request.range_end, at),
@@ -166,7 +161,7 @@ impl<'a> ModelView<'a> {
         pb::RangeResponse { header: None, kvs, more, count }
     }
 
-    pub fn put(&mut self, request: &pb::PutRequest) -> Result<pb::PutResponse, Rejection> {
+    pub(crate) fn put(&mut self, request: &pb::PutRequest) -> Result<pb::PutResponse, Rejection> {
         self.check_put(request)?;
         Ok(self.write(request))
     }
@@ -196,7 +191,7 @@ impl<'a> ModelView<'a> {
     }
 
     /// Deletes the keys of a range from this view, and records an event for each.
-    pub fn delete(&mut self, request: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
+    pub(crate) fn delete(&mut self, request: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
         let removed = self.keys_in(&request.key, &request.range_end);
         for kv in &removed {
             self.written.insert(kv.key.clone(), None);
@@ -214,7 +209,7 @@ impl<'a> ModelView<'a> {
 
     /// Runs a transaction, or rejects it as a whole. Every compare, including nested ones, sees the
     /// state before the transaction.
-    pub fn txn(&mut self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Rejection> {
+    pub(crate) fn txn(&mut self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Rejection> {
         let mut outcomes = Vec::new();
         self.evaluate_compares(request, &mut outcomes);
         self.check_txn(request, &mut outcomes.iter())?;

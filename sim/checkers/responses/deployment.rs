@@ -9,29 +9,29 @@ use crate::run_plan::options::{Options, TOKEN_TTL_S};
 #[derive(Default)]
 pub(crate) struct Deployment {
     /// The values of the shortest lease TTL, and of the request size limit, that members have had.
-    pub ttl_minimums: BTreeSet<i64>,
-    pub request_limits: BTreeSet<usize>,
+    pub(crate) ttl_minimums: BTreeSet<i64>,
+    pub(crate) request_limits: BTreeSet<usize>,
     /// The smallest limit on queued proposals that a member has had.
-    pub queued_proposals_max: Option<usize>,
+    pub(crate) queued_proposals_max: Option<usize>,
     /// The smallest limit on waiting rounds of reads that a member has had.
-    pub read_rounds_max: Option<usize>,
-    pub election_ms_max: u64,
-    pub token_ttl_us: u64,
-    pub drift_ppm: u64,
+    pub(crate) read_rounds_max: Option<usize>,
+    pub(crate) election_ms_max: u64,
+    pub(crate) token_ttl_us: u64,
+    pub(crate) drift_ppm: u64,
     /// The limit on the keys under the [limited prefix](crate::run_plan::options::LIMITED_PREFIX).
-    pub keys_max: Option<usize>,
+    pub(crate) keys_max: Option<usize>,
     /// By member: its machine.
-    pub machines: BTreeMap<u64, usize>,
+    pub(crate) machines: BTreeMap<u64, usize>,
     /// By member: the index from which on it has applied every entry since its start.
-    pub bases: BTreeMap<u64, u64>,
+    pub(crate) bases: BTreeMap<u64, u64>,
     /// The members whose raft has accepted a snapshot that is not their state yet.
-    pub installing: BTreeSet<u64>,
+    pub(crate) installing: BTreeSet<u64>,
     /// By member: the last term that it has led.
     pub leaders: BTreeMap<u64, u64>,
     /// Number of terms that have had a leader.
-    pub term_count: usize,
+    pub(crate) term_count: usize,
     /// By member: its quota, if it has had one.
-    pub quotas: BTreeMap<u64, Quota>,
+    pub(crate) quotas: BTreeMap<u64, Quota>,
 }
 
 pub(crate) struct Quota {

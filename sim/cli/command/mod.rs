@@ -1,7 +1,7 @@
 //! The commands of `norn-sim`, one file for each.
 
 mod flight;
-mod one;
+pub(super) mod one;
 mod page;
 mod replay;
 mod run;
@@ -17,8 +17,6 @@ use crate::event_log::record::{EventKind, TraceRecord};
 use crate::event_log::report::RunStatus;
 use crate::run_plan::case::Case;
 use crate::run_plan::fault::FaultKind;
-
-pub use one::print_result;
 
 /// Runs a command line that begins with the program's name, and prints its errors.
 pub fn execute_line(words: impl IntoIterator<Item = String>) -> RunStatus {
@@ -82,7 +80,7 @@ fn selected_case(args: &Args) -> Result<Case, String> {
 }
 
 /// Commit of the source that this program was built from, as git describes it.
-pub fn git_commit() -> String {
+pub(crate) fn git_commit() -> String {
     let output = std::process::Command::new("git")
         .args(["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty"])
         .output();

@@ -18,7 +18,7 @@ pub(super) fn run_one(args: &Args) -> Result<RunStatus, String> {
 }
 
 /// Prints the result for [`crate::cli::launch::Launcher`].
-pub fn print_result(ran: &CaseResult) -> RunStatus {
+pub(crate) fn print_result(ran: &CaseResult) -> RunStatus {
     print!("{}", ran.text);
     println!("{}\n{}", ran.stats.to_line(), ran.tally.to_line());
     ran.exit

@@ -10,7 +10,7 @@ const FOREVER_US: u64 = 1 << 60;
 
 impl World {
     /// Carries out an action. Actions on members that do not exist are ignored.
-    pub fn apply_action(&mut self, action: UserAction) {
+    pub(crate) fn apply_action(&mut self, action: UserAction) {
         let exists = |member: usize| member < self.members.len();
 
         match action {
@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    pub fn is_cut(&self, one: usize, other: usize) -> bool {
+    pub(crate) fn is_cut(&self, one: usize, other: usize) -> bool {
         self.network.is_cut(one, other)
     }
 }

@@ -17,7 +17,13 @@ use crate::workload::rpc::Request;
 impl World {
     /// Sends a call to a member as root, and returns its ID. A member that is down never receives
     /// it.
-    pub fn call(&mut self, node: usize, waiting: CallPurpose, method: Method, body: Bytes) -> u64 {
+    pub(crate) fn call(
+        &mut self,
+        node: usize,
+        waiting: CallPurpose,
+        method: Method,
+        body: Bytes,
+    ) -> u64 {
         self.next_call_id += 1;
         let call_id = self.next_call_id;
 
@@ -25,7 +31,6 @@ impl World {
             CallPurpose::Op(op) => PendingCall::Op { op },
             CallPurpose::Aside(op) => PendingCall::BackgroundOp { op },
             CallPurpose::Hash => PendingCall::Hash,
-            CallPurpose::Probe => PendingCall::Probe,
             CallPurpose::Content | CallPurpose::Change => PendingCall::Change,
         };
         if self.members[node].host.is_none() {
@@ -154,7 +159,6 @@ impl World {
             PendingCall::Op { op } => self.on_op_reply(op, result),
             PendingCall::BackgroundOp { op } => self.on_background_op_reply(op, result),
             PendingCall::Hash => self.on_hash_response(node, result),
-            PendingCall::Probe => self.served[node] |= result.is_ok(),
             // The result shows in the state of the cluster.
             PendingCall::Change | PendingCall::Generated(_) => {}
             PendingCall::Donor { to } => {
@@ -198,13 +202,13 @@ impl World {
         self.schedule_client(client);
     }
 
-    pub fn last_token(&self) -> u64 {
+    pub(crate) fn last_token(&self) -> u64 {
         self.next_call_id
     }
 
     /// Checks that all calls up to an ID have a response, if their member is running. Call it
     /// after all faults have ended.
-    pub fn check_all_responded(&self, until: u64) -> CheckResult {
+    pub(crate) fn check_all_responded(&self, until: u64) -> CheckResult {
         for (call_id, (node, waiting)) in self.waiting.range(..=until) {
             let member = &self.members[*node];
             let may_be_lost = match waiting {

@@ -11,7 +11,7 @@ use crate::workload;
 
 impl World {
     /// Requests the hash and the content of each member's state.
-    pub fn compare_members(&mut self) {
+    pub(crate) fn compare_members(&mut self) {
         self.raft.compare_states_again();
 
         // Every running member has the lowest revision, so their hashes at it are comparable.

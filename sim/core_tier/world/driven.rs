@@ -51,7 +51,7 @@ impl World {
     }
 
     /// Runs the episodes and the outages of a recovered cluster.
-    pub fn run_drills(&mut self) {
+    pub(crate) fn run_drills(&mut self) {
         let result = complete(async {
             idle::run_episodes(self).await?;
             outage::run_all(self, self.now).await
@@ -60,14 +60,8 @@ impl World {
     }
 
     pub(crate) fn wait_until_served(&mut self) {
-        match complete(recovery::wait_until_served(self)) {
-            Ok(served) => {
-                for node in served {
-                    self.served[node] = true;
-                }
-            }
-            Err(failure) => self.fail(failure),
-        }
+        let result = complete(recovery::wait_until_served(self));
+        self.record_result(result);
     }
 
     pub(crate) fn wait_for_leases_to_expire(&mut self) {
@@ -78,7 +72,7 @@ impl World {
 
     /// Checks that the cluster reaches the version that all members run. The operator cancels all
     /// downgrades once the faults have ended.
-    pub fn check_version_recovers(&mut self) {
+    pub(crate) fn check_version_recovers(&mut self) {
         // Real servers poll each other's versions periodically.
         for node in 0..self.members.len() {
             let peers = self.members.iter().filter(|other| other.is_member);

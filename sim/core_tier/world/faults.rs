@@ -230,7 +230,7 @@ impl World {
     }
 
     /// Ends all faults. From now on, the cluster has to recover.
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.is_healed = true;
         self.lagging = None;
         self.stalled = None;
@@ -267,7 +267,7 @@ impl World {
     /// Pauses the leader once more, after the cluster has recovered and the clients have finished.
     /// If it wrongly renews leases because it does not know that it was deposed, no later renewal
     /// or election masks that.
-    pub fn final_leader_pause(&mut self) {
+    pub(crate) fn final_leader_pause(&mut self) {
         let for_us = self.options.last_pause_us;
         let Some(node) = self.leader().filter(|_| for_us > 0) else { return };
 

@@ -192,7 +192,7 @@ impl World {
     }
 
     /// Kills a member's process, or cuts its `power`, and restarts it after `down_us`.
-    pub fn crash(&mut self, node: usize, power: bool, down_us: u64) {
+    pub(crate) fn crash(&mut self, node: usize, power: bool, down_us: u64) {
         let seed = self.rng.next();
         let member = &mut self.members[node];
         if self.options.bug == Some(HarnessMutant::DiskForgotten) {
@@ -608,7 +608,7 @@ impl World {
         self.fail(Failure::new("A node never panics.", detail));
     }
 
-    pub fn fail(&mut self, failure: Failure) {
+    pub(crate) fn fail(&mut self, failure: Failure) {
         self.failure.get_or_insert(failure);
     }
 }

@@ -54,7 +54,6 @@ impl World {
             return None;
         }
         self.members.push(members::empty_machine(&self.options, number, &mut self.membership.rng));
-        self.served.push(false);
         Some(number)
     }
 

@@ -172,7 +172,6 @@ enum PendingCall {
         op: usize,
     },
     Hash,
-    Probe,
     Change,
     /// An export for a member that repairs its store.
     Donor {
@@ -194,27 +193,27 @@ struct SnapshotTransfer {
 pub struct Counts {
     pub events: u64,
     /// Faults drawn, whether or not they were injected.
-    pub faults: usize,
+    pub(crate) faults: usize,
     pub crashes: u64,
-    pub boot_crashes: u64,
-    pub failed_syncs: u64,
+    pub(crate) boot_crashes: u64,
+    pub(crate) failed_syncs: u64,
     pub partitions: u64,
-    pub snapshots: u64,
+    pub(crate) snapshots: u64,
     pub messages: u64,
-    pub full_disks: u64,
-    pub flipped_bits: u64,
+    pub(crate) full_disks: u64,
+    pub(crate) flipped_bits: u64,
     /// Injected read errors.
-    pub unread: u64,
+    pub(crate) unread: u64,
     /// Misdirected writes.
-    pub strays: u64,
+    pub(crate) strays: u64,
     pub refused: u64,
-    pub joins: u64,
-    pub leaves: u64,
+    pub(crate) joins: u64,
+    pub(crate) leaves: u64,
     pub turns: u64,
     /// Number of times that a member was resumed from its state image.
     pub images: u64,
     /// Watch responses that arrived in fragments.
-    pub pieces: u64,
+    pub(crate) pieces: u64,
 }
 
 /// Lists the counts that are not zero.
@@ -246,7 +245,7 @@ impl std::fmt::Display for Counts {
     }
 }
 
-pub struct World {
+pub(crate) struct World {
     pub options: Options,
     pub now: u64,
     number: u64,
@@ -312,12 +311,11 @@ pub struct World {
     change_drills: ChangeDrills,
     pub raft: RaftCheck,
     pub times: ApplyTimes,
-    pub hashes: HashCheck,
-    pub served: Vec<bool>,
-    pub is_healed: bool,
+    pub(crate) hashes: HashCheck,
+    pub(crate) is_healed: bool,
     pub counts: Counts,
     /// Revision at which the cluster had converged.
-    pub quiet_revision: i64,
+    pub(crate) quiet_revision: i64,
     /// Number of watches that had begun by then. A later one may have no time to catch up.
     pub(super) quiet_spans: usize,
     pub trace: Trace,
@@ -325,7 +323,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(options: Options, keeps_records: bool) -> World {
+    pub(crate) fn new(options: Options, keeps_records: bool) -> World {
         let mut rng = Rng::new(options.seed ^ 0x0057_6f72_6c64);
         let network = Network::new(&options, rng.fork(1));
         let mut fault_rng = rng.fork(2);
@@ -383,7 +381,6 @@ impl World {
             raft: RaftCheck::for_watchers(options.watchers),
             times: ApplyTimes::default(),
             hashes: HashCheck::default(),
-            served: vec![false; options.nodes],
             is_healed: false,
             counts: Counts::default(),
             quiet_revision: 0,
@@ -448,14 +445,14 @@ impl World {
     }
 
     /// Indexes of the machines that belong to the cluster, and whether each is a voter.
-    pub fn current_members(&self) -> impl Iterator<Item = (usize, bool)> {
+    pub(crate) fn current_members(&self) -> impl Iterator<Item = (usize, bool)> {
         let members = self.members.iter().enumerate().filter(|(_, member)| member.is_member);
         members.map(|(node, member)| (node, !self.membership.is_learner(member.id)))
     }
 
     /// Runs the disaster recovery drill, for the case that only one member survives. It works on a
     /// copy.
-    pub fn check_disaster_recovery(&self) -> CheckResult {
+    pub(crate) fn check_disaster_recovery(&self) -> CheckResult {
         disaster_recovery::drill(self.options.seed, self.now, &self.members, &self.raft)
     }
 
@@ -467,7 +464,7 @@ impl World {
     }
 
     /// Runs until the given time, or until the first invariant violation.
-    pub fn run_until(&mut self, until: u64) {
+    pub(crate) fn run_until(&mut self, until: u64) {
         while self.failure.is_none() {
             let Some(next) = self.queue.first_entry() else { break };
             let (at_us, _) = *next.key();
@@ -582,11 +579,10 @@ impl World {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum CallPurpose {
+pub(crate) enum CallPurpose {
     Op(usize),
     Aside(usize),
     Hash,
     Content,
-    Probe,
     Change,
 }

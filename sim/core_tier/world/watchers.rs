@@ -97,7 +97,7 @@ impl World {
 
         let id = self.choose_id(stream, watcher, bits >> 30);
         let (role, run) = self.watcher_in_context(watcher);
-        let body = role.open(run, node, incarnation, id);
+        let body = role.open(run, node, id);
         let slot = &mut self.watchers[watcher];
         slot.stream = stream;
         slot.id = id;
@@ -273,7 +273,7 @@ impl World {
     }
 
     /// Indexes of the watch histories whose watch is still open.
-    pub fn open_watches(&self) -> Vec<usize> {
+    pub(crate) fn open_watches(&self) -> Vec<usize> {
         // A removed member may still run, and gets no more entries.
         let is_open =
             |slot: &&WatchSlot| slot.on.is_some_and(|(node, _)| self.members[node].is_member);

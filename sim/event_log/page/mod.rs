@@ -17,8 +17,8 @@ const SCRIPTS: [&str; 3] =
 /// Maximum length of texts, which are shown in a small box. `--trace` writes them in full.
 const TEXT_CHARS_MAX: usize = 400;
 
-pub struct PageHeader {
-    pub title: String,
+pub(crate) struct PageHeader {
+    pub(crate) title: String,
     pub commit: String,
     pub replay: String,
 }
@@ -78,7 +78,7 @@ fn truncate_detail(detail: &str) -> String {
     }
 }
 
-pub fn render(recording: &Recording, head: &PageHeader) -> String {
+pub(crate) fn render(recording: &Recording, head: &PageHeader) -> String {
     let rows = page_data(recording, head);
     let json = serde_json::to_string(&rows).expect("numbers and text");
     // A closing tag in the data would end the script element. No other text can.

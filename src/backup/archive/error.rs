@@ -121,7 +121,7 @@ pub struct ObjectError {
     /// The object.
     pub name: Name,
     /// The problem.
-    pub defect: Defect,
+    pub(crate) defect: Defect,
 }
 
 impl ObjectError {
@@ -136,7 +136,7 @@ pub struct Unrestorable {
     /// The request.
     pub target: Target,
     /// Unusable objects, which may be the cause.
-    pub problems: Vec<ObjectError>,
+    pub(crate) problems: Vec<ObjectError>,
     /// The nearest restorable point before the target.
     pub before: Option<Point>,
     /// The nearest restorable point after the target.

@@ -69,7 +69,7 @@ pub struct Selection {
     /// The state to select.
     pub target: Target,
     /// `None`: the only timeline that fits the target.
-    pub timeline: Option<u32>,
+    pub(crate) timeline: Option<u32>,
     /// Whether users and roles go back to the target too. Otherwise they are the newest ones.
     pub has_old_users: bool,
 }

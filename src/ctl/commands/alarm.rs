@@ -16,7 +16,7 @@ async fn call_alarm(
     client.call(&method::ALARM, &request).await
 }
 
-pub async fn list(context: &Context) -> CommandResult {
+pub(crate) async fn list(context: &Context) -> CommandResult {
     if !context.line.args.is_empty() {
         return bad_args("alarm list command accepts no arguments");
     }
@@ -26,7 +26,7 @@ pub async fn list(context: &Context) -> CommandResult {
     context.printer.print(&Reply::Alarm(&reply))
 }
 
-pub async fn disarm(context: &Context) -> CommandResult {
+pub(crate) async fn disarm(context: &Context) -> CommandResult {
     if !context.line.args.is_empty() {
         return bad_args("alarm disarm command accepts no arguments");
     }

@@ -13,7 +13,7 @@ use norn_client::{EtcdError, method};
 
 const EMPTY_PASSWORD: &str = "empty password: a user without one needs `user add --no-password`";
 
-pub async fn auth(context: &Context, action: &str) -> CommandResult {
+pub(crate) async fn auth(context: &Context, action: &str) -> CommandResult {
     if !context.line.args.is_empty() {
         return bad_args(format!("auth {action} command does not accept any arguments"));
     }
@@ -61,7 +61,7 @@ pub async fn auth(context: &Context, action: &str) -> CommandResult {
     Ok(())
 }
 
-pub async fn user(context: &Context, action: &str) -> CommandResult {
+pub(crate) async fn user(context: &Context, action: &str) -> CommandResult {
     let args = &context.line.args[..];
     match (action, args) {
         ("list", []) => {
@@ -191,7 +191,7 @@ async fn user_get(context: &Context, name: &str) -> CommandResult {
     Ok(())
 }
 
-pub async fn role(context: &Context, action: &str) -> CommandResult {
+pub(crate) async fn role(context: &Context, action: &str) -> CommandResult {
     let args = &context.line.args[..];
     match (action, args) {
         ("list", []) => {

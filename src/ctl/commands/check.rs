@@ -168,7 +168,7 @@ async fn clean_up(context: &Context, client: &Client, prefix: &str) -> CommandRe
     Ok(())
 }
 
-pub async fn perf(context: &Context) -> CommandResult {
+pub(crate) async fn perf(context: &Context) -> CommandResult {
     if !context.line.args.is_empty() {
         return bad_args("check perf command accepts no arguments");
     }
@@ -242,7 +242,7 @@ fn evaluate_perf(took: &[f64], elapsed: Duration, rate: u32) -> PerfVerdict {
     }
 }
 
-pub async fn datascale(context: &Context) -> CommandResult {
+pub(crate) async fn datascale(context: &Context) -> CommandResult {
     if !context.line.args.is_empty() {
         return bad_args("check datascale command accepts no arguments");
     }

@@ -13,7 +13,7 @@ use crate::print::{Format, Health, Reply};
 use norn_client::{EtcdError, method};
 
 /// The endpoints given, or with `--cluster` the client URLs of all members.
-pub async fn endpoints(context: &Context) -> CommandResult<Vec<String>> {
+pub(crate) async fn endpoints(context: &Context) -> CommandResult<Vec<String>> {
     if !context.line.bool("cluster") {
         return Ok(context.config.endpoints.clone());
     }
@@ -32,7 +32,7 @@ async fn client_for(context: &Context, endpoint: &str) -> CommandResult<Client> 
     Client::with_endpoints(&context.config, vec![endpoint.to_owned()]).await
 }
 
-pub async fn health(context: &Context) -> CommandResult {
+pub(crate) async fn health(context: &Context) -> CommandResult {
     let endpoints = endpoints(context).await?;
     // Probe all endpoints concurrently, so that a dead one does not delay the others. The output is
     // in the order of the flag.
@@ -114,7 +114,7 @@ async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     done.into_iter().flatten().collect()
 }
 
-pub async fn status(context: &Context) -> CommandResult {
+pub(crate) async fn status(context: &Context) -> CommandResult {
     let mut statuses = Vec::new();
     let mut has_failed = false;
     for endpoint in endpoints(context).await? {
@@ -132,7 +132,7 @@ pub async fn status(context: &Context) -> CommandResult {
     if has_failed { failed("") } else { Ok(()) }
 }
 
-pub async fn hash_kv(context: &Context) -> CommandResult {
+pub(crate) async fn hash_kv(context: &Context) -> CommandResult {
     let mut hashes = Vec::new();
     let mut last_error = None;
     for endpoint in endpoints(context).await? {

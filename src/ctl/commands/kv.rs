@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::print::{Format, Reply, prefix_end};
 use norn_client::method;
 
-pub async fn get(context: &Context) -> CommandResult {
+pub(crate) async fn get(context: &Context) -> CommandResult {
     let request = range_request(&context.line)?;
     if context.line.bool("count-only") && context.printer.format != Format::Fields {
         return bad_args("--count-only is only for `--write-out=fields`");
@@ -54,7 +54,7 @@ pub async fn get(context: &Context) -> CommandResult {
 }
 
 /// The request of a `get` line, in a command or in a transaction.
-pub fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
+pub(crate) fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
     if line.args.is_empty() {
         return bad_args(
             "get command needs one argument as key and an optional argument as range_end",
@@ -124,7 +124,7 @@ pub fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
     })
 }
 
-pub fn is_serializable(line: &CommandLine) -> CommandResult<bool> {
+pub(crate) fn is_serializable(line: &CommandLine) -> CommandResult<bool> {
     match line.text("consistency") {
         "l" => Ok(false),
         "s" => Ok(true),
@@ -164,7 +164,7 @@ fn key_range(line: &CommandLine) -> CommandResult<(Bytes, Bytes)> {
     Ok((key.into(), end.into()))
 }
 
-pub async fn put(context: &Context) -> CommandResult {
+pub(crate) async fn put(context: &Context) -> CommandResult {
     let request = put_request(&context.line, true)?;
     let client = context.client().await?;
     let reply = client.call(&method::PUT, &request).await?;
@@ -172,7 +172,7 @@ pub async fn put(context: &Context) -> CommandResult {
 }
 
 /// Parses a put request. If `stdin` is set, a missing value is read from stdin.
-pub fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::PutRequest> {
+pub(crate) fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::PutRequest> {
     let usage = "put command needs 1 argument and input from stdin or 2 arguments";
     let Some(key) = line.args.first() else { return bad_args(usage) };
     let ignore_value = line.bool("ignore-value");
@@ -214,7 +214,7 @@ pub fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::PutRequ
     })
 }
 
-pub async fn del(context: &Context) -> CommandResult {
+pub(crate) async fn del(context: &Context) -> CommandResult {
     let request = delete_request(&context.line)?;
     let client = context.client().await?;
     if let [from, to] = &context.line.args[..]
@@ -232,7 +232,7 @@ pub async fn del(context: &Context) -> CommandResult {
     context.printer.print(&Reply::Delete(&reply))
 }
 
-pub fn delete_request(line: &CommandLine) -> CommandResult<pb::DeleteRangeRequest> {
+pub(crate) fn delete_request(line: &CommandLine) -> CommandResult<pb::DeleteRangeRequest> {
     if !(1..=2).contains(&line.args.len()) {
         return bad_args(
             "del command needs one argument as key and an optional argument as range_end",
@@ -243,7 +243,7 @@ pub fn delete_request(line: &CommandLine) -> CommandResult<pb::DeleteRangeReques
     Ok(pb::DeleteRangeRequest { key, range_end, prev_kv: line.bool("prev-kv") })
 }
 
-pub async fn compaction(context: &Context) -> CommandResult {
+pub(crate) async fn compaction(context: &Context) -> CommandResult {
     let [revision] = &context.line.args[..] else {
         return bad_args("compaction command needs 1 argument");
     };

@@ -18,7 +18,7 @@ fn parse_lease_id(text: &str) -> CommandResult<i64> {
     })
 }
 
-pub async fn grant(context: &Context) -> CommandResult {
+pub(crate) async fn grant(context: &Context) -> CommandResult {
     let [ttl] = &context.line.args[..] else {
         return bad_args("lease grant command needs TTL argument");
     };
@@ -32,7 +32,7 @@ pub async fn grant(context: &Context) -> CommandResult {
     context.printer.print(&Reply::LeaseGrant(&reply))
 }
 
-pub async fn revoke(context: &Context) -> CommandResult {
+pub(crate) async fn revoke(context: &Context) -> CommandResult {
     let [id] = &context.line.args[..] else {
         return bad_args("lease revoke command needs 1 argument");
     };
@@ -44,7 +44,7 @@ pub async fn revoke(context: &Context) -> CommandResult {
     context.printer.print(&Reply::LeaseRevoke(request.id, &reply))
 }
 
-pub async fn time_to_live(context: &Context) -> CommandResult {
+pub(crate) async fn time_to_live(context: &Context) -> CommandResult {
     let [id] = &context.line.args[..] else {
         return bad_args("lease timetolive command needs lease ID as argument");
     };
@@ -58,7 +58,7 @@ pub async fn time_to_live(context: &Context) -> CommandResult {
     context.printer.print(&Reply::TimeToLive(&reply, keys))
 }
 
-pub async fn list(context: &Context) -> CommandResult {
+pub(crate) async fn list(context: &Context) -> CommandResult {
     let client = context.client().await?;
     let reply = client
         .call(&method::LEASE_LIST, &pb::LeaseLeasesRequest {})
@@ -67,7 +67,7 @@ pub async fn list(context: &Context) -> CommandResult {
     context.printer.print(&Reply::Leases(&reply))
 }
 
-pub async fn keep_alive(context: &Context) -> CommandResult {
+pub(crate) async fn keep_alive(context: &Context) -> CommandResult {
     let [id] = &context.line.args[..] else {
         return bad_args("lease keep-alive command needs lease ID as argument");
     };

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::print::Reply;
 use norn_client::method;
 
-pub async fn defrag(context: &Context) -> CommandResult {
+pub(crate) async fn defrag(context: &Context) -> CommandResult {
     let mut failures = 0;
     for endpoint in endpoints(context).await? {
         let client = Client::with_endpoints(&context.config, vec![endpoint.clone()]).await?;
@@ -32,7 +32,7 @@ pub async fn defrag(context: &Context) -> CommandResult {
     if failures > 0 { failed("") } else { Ok(()) }
 }
 
-pub async fn move_leader(context: &Context) -> CommandResult {
+pub(crate) async fn move_leader(context: &Context) -> CommandResult {
     let [target] = &context.line.args[..] else {
         return bad_args("move-leader command needs 1 argument");
     };
@@ -58,7 +58,7 @@ pub async fn move_leader(context: &Context) -> CommandResult {
     context.printer.print(&Reply::MoveLeader(leader, target_id, &reply))
 }
 
-pub async fn downgrade(context: &Context, action: &str) -> CommandResult {
+pub(crate) async fn downgrade(context: &Context, action: &str) -> CommandResult {
     let (action, name) = match action {
         "validate" => (DowngradeAction::Validate, "validate"),
         "enable" => (DowngradeAction::Enable, "enable"),

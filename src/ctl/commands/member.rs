@@ -46,7 +46,7 @@ fn check_urls(urls: &[String]) -> CommandResult {
     Ok(())
 }
 
-pub async fn add(context: &Context) -> CommandResult {
+pub(crate) async fn add(context: &Context) -> CommandResult {
     let name = match &context.line.args[..] {
         [] => return bad_args("member name not provided"),
         [name] => name,
@@ -94,7 +94,7 @@ pub async fn add(context: &Context) -> CommandResult {
     Ok(())
 }
 
-pub async fn list_members(
+pub(crate) async fn list_members(
     client: &Client,
     serializable: bool,
 ) -> Result<pb::MemberListResponse, CallFailure> {
@@ -104,7 +104,7 @@ pub async fn list_members(
     client.call(&method, &request).await
 }
 
-pub async fn list(context: &Context) -> CommandResult {
+pub(crate) async fn list(context: &Context) -> CommandResult {
     // etcdctl names the default in this error, whatever value was given.
     let serializable = is_serializable(&context.line)
         .map_err(|error| CommandError::new(error.code, "unknown consistency flag \"l\""))?;
@@ -113,7 +113,7 @@ pub async fn list(context: &Context) -> CommandResult {
     context.printer.print(&Reply::MemberList(&reply))
 }
 
-pub async fn remove(context: &Context) -> CommandResult {
+pub(crate) async fn remove(context: &Context) -> CommandResult {
     let id = member_id(context)?;
     let client = context.client().await?;
     let request = pb::MemberRemoveRequest { id };
@@ -121,7 +121,7 @@ pub async fn remove(context: &Context) -> CommandResult {
     context.printer.print(&Reply::MemberRemove(id, &reply))
 }
 
-pub async fn update(context: &Context) -> CommandResult {
+pub(crate) async fn update(context: &Context) -> CommandResult {
     let id = member_id(context)?;
     let urls = peer_urls(context)?;
     check_urls(&urls)?;
@@ -131,7 +131,7 @@ pub async fn update(context: &Context) -> CommandResult {
     context.printer.print(&Reply::MemberUpdate(id, &reply))
 }
 
-pub async fn promote(context: &Context) -> CommandResult {
+pub(crate) async fn promote(context: &Context) -> CommandResult {
     let id = member_id(context)?;
     let client = context.client().await?;
     let request = pb::MemberPromoteRequest { id };

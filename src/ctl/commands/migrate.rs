@@ -62,7 +62,7 @@ struct Migration<'a> {
     step_timeout: Duration,
 }
 
-pub async fn migrate(context: &Context) -> CommandResult {
+pub(crate) async fn migrate(context: &Context) -> CommandResult {
     let [old, name] = &context.line.args[..] else {
         return bad_args(
             "migrate needs the name or id of the old member, and the name of the new one",

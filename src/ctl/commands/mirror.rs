@@ -23,7 +23,7 @@ const COPY_BATCH_MAX: usize = 128;
 /// Time between two reports of the number of keys.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-pub async fn make_mirror(context: &Context) -> CommandResult {
+pub(crate) async fn make_mirror(context: &Context) -> CommandResult {
     let [destination] = &context.line.args[..] else {
         return bad_args("make-mirror takes one destination argument");
     };

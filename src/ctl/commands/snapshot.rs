@@ -26,7 +26,7 @@ fn interrupted(error: impl std::fmt::Display) -> CommandError {
     CommandError::new(exit::INTERRUPTED, error)
 }
 
-pub async fn save(context: &Context) -> CommandResult {
+pub(crate) async fn save(context: &Context) -> CommandResult {
     let [path] = &context.line.args[..] else {
         return bad_args("snapshot save expects one argument <filename>");
     };

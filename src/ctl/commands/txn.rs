@@ -14,14 +14,13 @@ use super::kv;
 use crate::context::Context;
 use crate::flag_defaults::{grammar, spec};
 use crate::print::Reply;
-pub use crate::typed_line::split_words as words;
 use crate::typed_line::{quoted_prefix, split_words};
 use norn_client::method;
 
 /// How long to wait for text after the last section. A terminal or a pipe may stay open.
 const END_OF_INPUT_TIMEOUT: Duration = Duration::from_millis(100);
 
-pub async fn txn(context: &Context) -> CommandResult {
+pub(crate) async fn txn(context: &Context) -> CommandResult {
     if !context.line.args.is_empty() {
         return bad_args("txn command does not accept argument");
     }

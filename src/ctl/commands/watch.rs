@@ -32,7 +32,7 @@ struct WatchArgs {
     command: Vec<String>,
 }
 
-pub async fn watch(context: &Context) -> CommandResult {
+pub(crate) async fn watch(context: &Context) -> CommandResult {
     if context.line.bool("interactive") {
         return interactive(context).await;
     }

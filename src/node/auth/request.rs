@@ -15,7 +15,7 @@ macro_rules! requests {
 
         impl AuthCall {
             /// The call with this number.
-            pub fn from_field(field: u32) -> Option<AuthCall> {
+            pub(crate) fn from_field(field: u32) -> Option<AuthCall> {
                 match field {
                     $($field => Some(AuthCall::$name),)*
                     _ => None,

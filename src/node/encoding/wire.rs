@@ -68,7 +68,7 @@ impl Writer {
     }
 
     /// Writes a number. 0 is left out, as in proto3.
-    pub fn uint(&mut self, field: u32, value: u64) {
+    pub(crate) fn uint(&mut self, field: u32, value: u64) {
         if value != 0 {
             self.tag(field, VARINT);
             self.varint(value);
@@ -98,7 +98,7 @@ impl Writer {
     }
 
     /// Writes the tag and length of a message that the caller writes next.
-    pub fn begin_message(&mut self, field: u32, bytes: u64) {
+    pub(crate) fn begin_message(&mut self, field: u32, bytes: u64) {
         self.tag(field, LENGTH_DELIMITED);
         self.varint(bytes);
     }
@@ -110,7 +110,7 @@ impl Writer {
 
     /// Writes a nested message in place. Its length is written afterwards, and only messages of 128
     /// bytes and more are moved for that.
-    pub fn nested(&mut self, field: u32, build: impl FnOnce(&mut Writer)) {
+    pub(crate) fn nested(&mut self, field: u32, build: impl FnOnce(&mut Writer)) {
         self.tag(field, LENGTH_DELIMITED);
         let len_offset = self.out.len();
         self.out.push(0);

@@ -153,13 +153,6 @@ impl LargeRange {
         step.map_err(|error| self.client_error(error))
     }
 
-    /// The error with which to abandon the response, if a compaction is waiting for it.
-    pub(crate) fn blocks_compaction<R: Reader>(&self, view: &ReadView<'_, R>) -> Option<Error> {
-        let waits =
-            view.store.is_compacting() && self.layout.oldest_main() < view.store.compacted();
-        waits.then(|| self.client_error(Error::Compacted))
-    }
-
     /// Turns `Compacted` into `Timeout` for a write. The write has taken effect, so its client must
     /// not get an error that says otherwise.
     fn client_error(&self, error: Error) -> Error {

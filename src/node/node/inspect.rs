@@ -110,11 +110,6 @@ impl<R: Reader> Node<R> {
         self.membership.changes.replacements
     }
 
-    /// Whether a client request arrived recently.
-    pub fn has_recent_requests(&self) -> bool {
-        self.turn.has_recent_requests()
-    }
-
     /// Whether requests arrive at a rate that a snapshot transfer must leave CPU time for.
     pub fn is_under_load(&self) -> bool {
         self.turn.request_rate.is_under_load(self.turn.now)

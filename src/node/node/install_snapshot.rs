@@ -11,7 +11,7 @@ use crate::snapshot::replace;
 
 impl<R: Reader> Node<R> {
     /// Whether the host must call [`Node::install`] before anything else.
-    pub fn wants_install(&self) -> bool {
+    pub(crate) fn wants_install(&self) -> bool {
         let work = &self.log.work;
         let is_idle = work.is_idle();
         let is_ready = work.install.as_ref().is_some_and(|install| install.is_ready);

@@ -27,11 +27,6 @@ impl LargeRange {
         self.read_at_once(&node.state.view(), at_once_limits(bytes_max))
     }
 
-    /// The error with which to abandon the response, if a compaction is waiting for it.
-    pub fn delays_compaction<R: Reader>(&self, node: &Node<R>) -> Option<Error> {
-        self.blocks_compaction(&node.state.view())
-    }
-
     /// An estimate of the memory that the steps will take to sort the response.
     pub fn sort_bytes<R: Reader>(&self, node: &Node<R>) -> usize {
         self.estimate_sort_bytes(&node.state.view())

@@ -173,7 +173,7 @@ impl ReceivedDatabases {
         let dir = &turn.config.snap_dir;
         let max = turn.config.snapshots_max;
         // A directory that cannot be listed now will be purged at the next checkpoint.
-        let _ = snap_file::purge_up_to(reader, dir, recorded, max, &is_left, &mut ops);
+        let _ = snap_file::purge(reader, dir, recorded, max, &is_left, &mut ops);
 
         work.next_bulk.end_part(BulkPart::Other);
         for op in ops {

@@ -92,7 +92,7 @@ impl<R: Reader> Replacement<R> {
             return Ok((replacement, Vec::new()));
         }
 
-        let (log, ticket) = RevisionLog::begin_create_salted(
+        let (log, ticket) = RevisionLog::begin_create(
             reader.clone(),
             next,
             config.revlog_options(),

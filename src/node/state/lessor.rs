@@ -80,7 +80,7 @@ pub enum RenewError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseTime {
     /// Whole seconds left. May be 0 or less while the lease is being revoked.
-    pub remaining: i64,
+    pub(crate) remaining: i64,
     pub granted: i64,
 }
 
@@ -210,7 +210,7 @@ impl Lessor {
 
     /// Attaches a key to the lease of its last put, and detaches it from its old lease. With
     /// `lease` 0, the key has no lease from now on.
-    pub fn attach(&mut self, key: &Bytes, lease: i64) {
+    pub(crate) fn attach(&mut self, key: &Bytes, lease: i64) {
         self.detach(key);
 
         if lease != 0
@@ -241,7 +241,7 @@ impl Lessor {
         }
     }
 
-    pub fn detach(&mut self, key: &[u8]) {
+    pub(crate) fn detach(&mut self, key: &[u8]) {
         if self.keys.is_empty() {
             return;
         }
@@ -260,7 +260,7 @@ impl Lessor {
 
     /// Starts all timers, because this member is now the leader. Each lease is extended by
     /// `extend_ms`.
-    pub fn promote(&mut self, now: Time, extend_ms: u64) {
+    pub(crate) fn promote(&mut self, now: Time, extend_ms: u64) {
         self.stop_timers();
         self.is_primary = true;
 
@@ -299,7 +299,7 @@ impl Lessor {
         assert!(timers == leases, "{timers} timers for {leases} leases on the leader");
     }
 
-    pub fn demote(&mut self) {
+    pub(crate) fn demote(&mut self) {
         self.is_primary = false;
         self.stop_timers();
     }
@@ -439,7 +439,7 @@ impl Lessor {
 
     /// Leases whose revocation must be proposed, at most `EXPIRED_MAX`. They stay here until the
     /// revocation is applied. Each is due again `retry_ms` later, in case its revocation gets lost.
-    pub fn take_expired(&mut self, now: Time, retry_ms: u64) -> Vec<i64> {
+    pub(crate) fn take_expired(&mut self, now: Time, retry_ms: u64) -> Vec<i64> {
         assert!(
             self.is_primary || self.due.is_empty(),
             "{} timers run on a follower",
@@ -502,7 +502,7 @@ impl Lessor {
 
     /// Leases whose checkpoint is due, with the seconds that they have left, at most
     /// `CHECKPOINTS_MAX`. Marks them as checkpointed, and schedules their next checkpoints.
-    pub fn take_checkpoints(&mut self, now: Time) -> Vec<(i64, i64)> {
+    pub(crate) fn take_checkpoints(&mut self, now: Time) -> Vec<(i64, i64)> {
         let count = self.checkpoints_due.len();
         assert!(
             self.is_primary || count == 0,
@@ -532,7 +532,12 @@ impl Lessor {
 
     /// Applies a checkpoint from the log. Returns the granted and the remaining seconds, to be
     /// stored. A `remaining_ttl` of 0 is a reset. `None` if the lease does not exist.
-    pub fn checkpoint(&mut self, id: i64, remaining_ttl: i64, now: Time) -> Option<(i64, i64)> {
+    pub(crate) fn checkpoint(
+        &mut self,
+        id: i64,
+        remaining_ttl: i64,
+        now: Time,
+    ) -> Option<(i64, i64)> {
         let lease = self.leases.get_mut(&id)?;
         lease.remaining_ttl = remaining_ttl;
         lease.checkpoint = match (lease.checkpoint, remaining_ttl) {

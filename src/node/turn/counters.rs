@@ -8,7 +8,7 @@ use crate::command::OPS;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     pub leader_changes: u64,
-    pub proposals_committed: u64,
+    pub(crate) proposals_committed: u64,
     pub proposals_applied: u64,
     pub proposals_failed: u64,
     /// Applied requests by their index in [`OPS`], as `[failed, succeeded]`.

@@ -215,7 +215,7 @@ impl Watchers {
     }
 
     /// Records that the connection has consumed this many responses.
-    pub fn drained(&mut self, stream: StreamId, count: usize) {
+    pub(crate) fn drained(&mut self, stream: StreamId, count: usize) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         state.responses.record_consumed(count, &mut self.outbox);
         state.replay.record_consumed(count);
@@ -229,7 +229,7 @@ impl Watchers {
     }
 
     /// The largest number of responses in flight on any stream, and the largest number of bytes.
-    pub fn max_in_flight(&self) -> (usize, usize) {
+    pub(crate) fn max_in_flight(&self) -> (usize, usize) {
         let mut responses_max = 0;
         let mut bytes_max = 0;
         for stream in self.streams.values() {
@@ -386,7 +386,7 @@ impl Watchers {
 
     /// Responds to a progress request if all watchers of the stream are synced. Otherwise the
     /// request is dropped.
-    pub fn request_progress(&mut self, stream: StreamId, header: &Header) {
+    pub(crate) fn request_progress(&mut self, stream: StreamId, header: &Header) {
         let Some(state) = self.streams.get(&stream) else { return };
 
         let current = header.revision;
@@ -457,7 +457,7 @@ impl Watchers {
     }
 
     /// Makes synced watchers read history again, because the state was replaced by a snapshot.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.graces.clear();
         for (stream, state) in &mut self.streams {
             state.synced_count = 0;

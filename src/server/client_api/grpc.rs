@@ -443,8 +443,12 @@ pub(crate) struct InProcessCaller {
     pub(crate) needs_previews: bool,
 }
 
-/// Like [`call`], for a known client.
-pub(crate) async fn call_from(
+/// Runs a call that did not arrive over gRPC, for example as JSON or over a WebSocket. `messages`
+/// yields its requests.
+///
+/// # Errors
+/// The status that a gRPC client would get.
+pub(crate) async fn call(
     core: &Rc<Core>,
     at: usize,
     caller: InProcessCaller,

@@ -21,7 +21,7 @@ use crate::admission::fair_queue::Client;
 use crate::client_api::grpc;
 use crate::client_api::http::routes;
 use crate::config::MemberConfig;
-use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive_metered};
+use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive};
 use crate::connections::http2_link::ConnectionHandle;
 use crate::connections::http2_stream::{Request, RequestBody, Responder, cancelled, send_page};
 use crate::connections::threads::{IoThreadPool, RequestHandler};
@@ -191,7 +191,7 @@ async fn serve_client(
         let owner = LocalConnection { link: &link, accept: &accept, threads, seen: Cell::new(0) };
         // The connection may move to an I/O thread and back any number of times.
         loop {
-            let outcome = drive_metered(&owner, &mut wire, began, link.account()).await;
+            let outcome = drive(&owner, &mut wire, began, link.account()).await;
             let (DriveOutcome::Migrating, Some(threads)) = (outcome, threads) else { return };
 
             let moving = threads.migrate(&link, wire, began, Rc::clone(&accept));

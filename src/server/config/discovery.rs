@@ -26,8 +26,8 @@ pub enum Discovery {
 pub struct Registry {
     pub token: String,
     pub endpoints: Vec<String>,
-    pub dial_timeout: Duration,
-    pub request_timeout: Duration,
+    pub(crate) dial_timeout: Duration,
+    pub(crate) request_timeout: Duration,
     pub tls: tls::Options,
     /// User name and password.
     pub user: Option<(String, String)>,
@@ -36,7 +36,7 @@ pub struct Registry {
 impl Discovery {
     /// # Errors
     /// The flags conflict or are incomplete. The message is etcd's.
-    pub fn from_flags(values: &FlagValues) -> Result<Discovery, ConfigError> {
+    pub(crate) fn from_flags(values: &FlagValues) -> Result<Discovery, ConfigError> {
         let text = |name: &str| values.text(name).to_owned();
         let token = text("discovery-token");
         let endpoints = text("discovery-endpoints");

@@ -18,16 +18,16 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExporterVariables {
+pub(crate) struct ExporterVariables {
     /// Headers of each request to the collector. Most often they carry its API key.
-    pub headers: HeaderMap,
+    pub(crate) headers: HeaderMap,
     /// Attributes of this server, in addition to those from flags.
-    pub attributes: Vec<(String, String)>,
-    pub timeout: Duration,
-    pub delay: Duration,
-    pub is_compressed: bool,
+    pub(crate) attributes: Vec<(String, String)>,
+    pub(crate) timeout: Duration,
+    pub(crate) delay: Duration,
+    pub(crate) is_compressed: bool,
     /// TLS files for the collector: its CA, and our client certificate. Empty if not set.
-    pub trusted_ca_file: String,
+    pub(crate) trusted_ca_file: String,
     pub own: KeyPairPaths,
 }
 
@@ -48,7 +48,7 @@ impl Default for ExporterVariables {
 impl ExporterVariables {
     /// Parses the variables, and returns a warning for each invalid value. As in etcd, invalid
     /// values are ignored.
-    pub fn read(variables: Vec<(String, String)>) -> (ExporterVariables, Vec<String>) {
+    pub(crate) fn read(variables: Vec<(String, String)>) -> (ExporterVariables, Vec<String>) {
         let variables: BTreeMap<String, String> =
             variables.into_iter().filter(|(_, value)| !value.trim().is_empty()).collect();
         let mut warnings = Vec::new();
@@ -117,7 +117,7 @@ impl ExporterVariables {
     }
 
     /// Whether the collector needs TLS, even if its address begins with `http:`.
-    pub fn requires_tls(&self) -> bool {
+    pub(crate) fn requires_tls(&self) -> bool {
         !self.trusted_ca_file.is_empty() || !self.own.cert.is_empty()
     }
 }

@@ -21,7 +21,7 @@ use super::flags::{DeprecatedFlag, FLAGS, Flag, FlagKind, FlagValues, KnownFlag}
 use super::size;
 
 /// Largest file in bytes. A file with all settings has about 5,000.
-pub const FILE_BYTES_MAX: u64 = 256 << 10;
+pub(crate) const FILE_BYTES_MAX: u64 = 256 << 10;
 
 /// Maximum number of strings that look like out-of-range numbers. Each costs another parse of the
 /// file. About as many settings take free-form strings.
@@ -60,7 +60,7 @@ const IGNORED_KEYS_MAX: usize = 100;
 /// warning in [`FlagValues::notes`].
 ///
 /// # Errors
-/// The file is missing or larger than [`FILE_BYTES_MAX`], [`read`] refuses it, it contradicts
+/// The file is missing or larger than `FILE_BYTES_MAX`, [`read`] refuses it, it contradicts
 /// one of Norn's own settings in `flags`, or it lacks a protection that `flags` ask for.
 pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileError> {
     let failed = |error: std::io::Error| {
@@ -144,7 +144,7 @@ fn check_ignored_data_dir(
 }
 
 /// Formats an I/O error as Go does.
-pub fn go_io_error(error: &std::io::Error) -> String {
+pub(crate) fn go_io_error(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),
         std::io::ErrorKind::PermissionDenied => "permission denied".to_owned(),

@@ -657,7 +657,7 @@ pub(super) const NO_EFFECT: &[(&str, &str)] = &[
 ];
 
 /// Feature gates of etcd 3.7 and 3.8. Some have no effect here.
-pub const GATES: &[&str] = &[
+pub(crate) const GATES: &[&str] = &[
     "StopGRPCServiceOnDefrag",
     "TxnModeWriteWithSharedBuffer",
     "InitialCorruptCheck",

@@ -21,8 +21,9 @@ use self::security::{UnusedSetting, is_security_setting};
 use self::value::{check, split_urls};
 pub use self::variables::environment;
 use super::error::GateError;
+pub(crate) use super::flag_defaults::GATES;
 pub(crate) use super::flag_defaults::flag;
-pub use super::flag_defaults::{FLAGS, Flag, FlagKind, GATES};
+pub use super::flag_defaults::{FLAGS, Flag, FlagKind};
 use crate::log::{Level, Log};
 use norn_go::urls as url;
 
@@ -68,11 +69,11 @@ impl FlagValues {
     }
 
     /// The values of an empty configuration file.
-    pub fn for_file() -> FlagValues {
+    pub(crate) fn for_file() -> FlagValues {
         FlagValues { is_file: true, ..FlagValues::default() }
     }
 
-    pub fn set(&mut self, flag: &'static Flag, mut value: String) {
+    pub(crate) fn set(&mut self, flag: &'static Flag, mut value: String) {
         self.explicit.insert(flag.name);
 
         // These lists add up if their flag is repeated. Empty limits replace the earlier ones.
@@ -161,12 +162,12 @@ impl FlagValues {
     }
 
     /// Whether the duration is exactly 0, not even a nanosecond.
-    pub fn is_zero_duration(&self, name: &str) -> bool {
+    pub(crate) fn is_zero_duration(&self, name: &str) -> bool {
         parse_duration_ns(self.text(name)) == Some(0)
     }
 
     /// The duration of a flag. Negative values count as 0.
-    pub fn duration(&self, name: &str) -> Duration {
+    pub(crate) fn duration(&self, name: &str) -> Duration {
         let ns = parse_duration_ns(self.text(name)).unwrap_or(0);
         Duration::from_nanos(u64::try_from(ns).unwrap_or(0))
     }
@@ -223,7 +224,7 @@ fn is_experimental(word: &str) -> bool {
 }
 
 /// Like [`nearest`], among the given names.
-pub fn nearest_of<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn nearest_of<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let distance_max = (name.len() / 3).max(1);
     let near = known.map(|known| (strsim::damerau_levenshtein(name, known), known));
     near.min().filter(|(distance, _)| *distance <= distance_max).map(|(_, name)| name)
@@ -388,7 +389,7 @@ fn unexpected_argument(error: UnexpectedArgument<'_>) -> ParseArgsError {
     })
 }
 
-pub fn parse_feature_gates(text: &str) -> Result<BTreeMap<String, bool>, GateError> {
+pub(crate) fn parse_feature_gates(text: &str) -> Result<BTreeMap<String, bool>, GateError> {
     let mut gates = BTreeMap::new();
     for pair in text.split(',').filter(|pair| !pair.is_empty()) {
         let Some((name, value)) = pair.split_once('=') else {

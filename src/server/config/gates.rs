@@ -44,7 +44,7 @@ static GATES: &[Gate] = &[
 ];
 
 /// Gates without an effect in Norn, with the reason.
-pub const NO_EFFECT: &[(&str, &str)] = &[
+pub(crate) const NO_EFFECT: &[(&str, &str)] = &[
     ("StopGRPCServiceOnDefrag", "a member that defragments keeps serving"),
     ("TxnModeWriteWithSharedBuffer", "transactions copy no buffer"),
     ("FastLeaseKeepAlive", "a renewal waits only for a lease that is not known yet"),

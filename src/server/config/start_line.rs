@@ -76,14 +76,14 @@ const EXCLUDED_FLAGS: &[&str] = &[
 
 /// A field's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FieldValue {
+pub(crate) enum FieldValue {
     Text(String),
     Number(i64),
     Bool(bool),
     List(Vec<String>),
 }
 
-pub fn start_fields(config: &MemberConfig) -> Vec<(&'static str, FieldValue)> {
+pub(crate) fn start_fields(config: &MemberConfig) -> Vec<(&'static str, FieldValue)> {
     let flags = &config.flags;
     let known = FIELDS.iter().map(|(field, flag, form)| (*field, field_value(flags, flag, *form)));
     let more = FLAGS.iter().map(|flag| flag.name).filter(|name| {

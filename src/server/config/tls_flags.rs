@@ -8,7 +8,7 @@ use crate::connections::tls::{Options, OptionsError, TlsVersions};
 impl Options {
     /// # Errors
     /// The client TLS flags conflict or are incomplete.
-    pub fn for_clients(values: &FlagValues) -> Result<Options, OptionsError> {
+    pub(crate) fn for_clients(values: &FlagValues) -> Result<Options, OptionsError> {
         Options {
             own: pair(values, "cert-file", "key-file"),
             dialling: pair(values, "client-cert-file", "client-key-file"),
@@ -25,7 +25,7 @@ impl Options {
 
     /// # Errors
     /// The peer TLS flags conflict or are incomplete.
-    pub fn for_peers(values: &FlagValues) -> Result<Options, OptionsError> {
+    pub(crate) fn for_peers(values: &FlagValues) -> Result<Options, OptionsError> {
         Options {
             own: pair(values, "peer-cert-file", "peer-key-file"),
             dialling: pair(values, "peer-client-cert-file", "peer-client-key-file"),

@@ -8,12 +8,12 @@ use super::flags::FlagValues;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TracingConfig {
     /// URL of a collector that accepts OTLP over gRPC.
-    pub collector: String,
-    pub service_name: String,
-    pub instance_id: String,
+    pub(crate) collector: String,
+    pub(crate) service_name: String,
+    pub(crate) instance_id: String,
     /// Requests sampled per million, unless the client decides.
-    pub rate: u32,
-    pub exporter: ExporterVariables,
+    pub(crate) rate: u32,
+    pub(crate) exporter: ExporterVariables,
 }
 
 const MILLION: i64 = 1_000_000;
@@ -23,7 +23,7 @@ impl TracingConfig {
     ///
     /// # Errors
     /// A value is out of range. The message is etcd's.
-    pub fn from_flags(values: &FlagValues) -> Result<Option<TracingConfig>, ConfigError> {
+    pub(crate) fn from_flags(values: &FlagValues) -> Result<Option<TracingConfig>, ConfigError> {
         if !values.bool("enable-distributed-tracing") {
             return Ok(None);
         }

@@ -6,7 +6,7 @@ use crate::connections::metadata::Metadata;
 use crate::connections::reply::Status;
 
 /// Determines a call's compression from its headers.
-pub trait FromHeaders: Sized {
+pub(crate) trait FromHeaders: Sized {
     /// # Errors
     /// The encoding is not supported.
     fn from_headers(headers: &impl Metadata) -> Result<Self, Status>;

@@ -25,13 +25,13 @@ pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The header in which members name their cluster, in hexadecimal digits.
-pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
+pub(crate) const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
-pub type DialError = Box<dyn std::error::Error>;
+pub(crate) type DialError = Box<dyn std::error::Error>;
 
 /// Makes connections to members.
 #[derive(Debug)]
-pub struct Dialer {
+pub(crate) struct Dialer {
     tls: PeerTlsConnector,
     links: Arc<LinkFaults>,
     pub(crate) nonces: Nonces,
@@ -46,7 +46,7 @@ impl Dialer {
     ///
     /// # Errors
     /// See [`PeerTlsConnector::from_options`].
-    pub fn from_options(options: &tls::Options) -> Result<Dialer, tls::SetupError> {
+    pub(crate) fn from_options(options: &tls::Options) -> Result<Dialer, tls::SetupError> {
         Ok(Dialer {
             tls: PeerTlsConnector::from_options(options)?,
             links: Arc::default(),
@@ -58,12 +58,12 @@ impl Dialer {
 
     /// Makes a dialer that refuses members whose link is cut.
     #[must_use]
-    pub fn with_links(self, links: Arc<LinkFaults>) -> Dialer {
+    pub(crate) fn with_links(self, links: Arc<LinkFaults>) -> Dialer {
         Dialer { links, ..self }
     }
 
     #[must_use]
-    pub fn with_local_address(self, local: Option<IpAddr>) -> Dialer {
+    pub(crate) fn with_local_address(self, local: Option<IpAddr>) -> Dialer {
         Dialer { local, ..self }
     }
 
@@ -90,7 +90,7 @@ impl Dialer {
     ///
     /// # Errors
     /// The member cannot be reached, or one side does not trust the other's certificate.
-    pub async fn dial(&self, url: &str) -> Result<MaybeTlsStream, DialError> {
+    pub(crate) async fn dial(&self, url: &str) -> Result<MaybeTlsStream, DialError> {
         if self.links.is_cut(url) {
             return Err("the link is cut".into());
         }
@@ -126,7 +126,7 @@ impl Dialer {
     }
 
     /// Opens a connection for requests. A task of its own drives it.
-    pub async fn connect<B>(&self, url: &str) -> Result<SendRequest<B>, DialError>
+    pub(crate) async fn connect<B>(&self, url: &str) -> Result<SendRequest<B>, DialError>
     where
         B: http_body::Body + 'static,
         B::Data: Send,
@@ -159,13 +159,13 @@ impl Dialer {
         time::timeout(RESPONSE_TIMEOUT, exchange).await?
     }
 
-    pub async fn get(&self, url: &str, path: &str) -> Result<(u16, Bytes), DialError> {
+    pub(crate) async fn get(&self, url: &str, path: &str) -> Result<(u16, Bytes), DialError> {
         let (status, body, _) = self.get_with_cluster(url, path).await?;
         Ok((status, body))
     }
 
     /// Like [`get`](Self::get), but also returns the responder's cluster id.
-    pub async fn get_with_cluster(
+    pub(crate) async fn get_with_cluster(
         &self,
         url: &str,
         path: &str,
@@ -214,6 +214,6 @@ pub(crate) fn cluster_id(headers: &HeaderMap) -> u64 {
     text.and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0)
 }
 
-pub fn request(method: &str, url: &str, path: &str) -> http::request::Builder {
+pub(crate) fn request(method: &str, url: &str, path: &str) -> http::request::Builder {
     Request::builder().method(method).uri(path).header("Host", without_zone(address(url)))
 }

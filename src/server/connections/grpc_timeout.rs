@@ -13,10 +13,10 @@ use super::reply::Status;
 /// the end of one attempt and retries, even a write. etcd's Go client does so. On a busy machine
 /// its timer may be a few milliseconds late, but not this late. The delay costs nothing, because
 /// clients enforce their own deadlines.
-pub const DEADLINE_GRACE: Duration = Duration::from_millis(50);
+pub(crate) const DEADLINE_GRACE: Duration = Duration::from_millis(50);
 
 /// Parses the `grpc-timeout` header. `None` if the call has no deadline.
-pub fn read(headers: &impl Metadata) -> Result<Option<Duration>, Status> {
+pub(crate) fn read(headers: &impl Metadata) -> Result<Option<Duration>, Status> {
     let value = headers.value("grpc-timeout");
     Ok(value.map(timeout::parse).transpose()?)
 }

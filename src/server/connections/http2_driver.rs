@@ -35,7 +35,7 @@ thread_local! {
 
 /// The owner of a connection's state machine. It serves the requests itself or forwards them to
 /// another thread.
-pub trait ConnectionOwner {
+pub(crate) trait ConnectionOwner {
     fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R;
 
     /// Sets the waker to call when there is something to write. `None` while the writer task is
@@ -53,23 +53,14 @@ pub trait ConnectionOwner {
 
 /// Why a connection is no longer driven on this thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DriveOutcome {
+pub(crate) enum DriveOutcome {
     Closed,
     Migrating,
 }
 
-/// Reads and writes a connection until either side closes it or it migrates. Errors concern only
-/// its client.
-pub async fn drive(
-    owner: &impl ConnectionOwner,
-    wire: &mut MaybeTlsStream,
-    began: Instant,
-) -> DriveOutcome {
-    drive_metered(owner, wire, began, None).await
-}
-
-/// Like [`drive`], within the memory budget if the connection has an account.
-pub(crate) async fn drive_metered(
+/// Reads and writes a connection until either side closes it or it migrates, within the memory
+/// budget if it has an account. Errors concern only its client.
+pub(crate) async fn drive(
     owner: &impl ConnectionOwner,
     wire: &mut MaybeTlsStream,
     began: Instant,

@@ -26,14 +26,14 @@ const STATUS_OK: Field<'static> = (b"grpc-status", b"0");
 const COPIED_MAX: Knob<usize> = Knob::new(16 << 10, 16..=500);
 /// Response bytes that may be in flight to another thread, so that the client's windows stay full
 /// while capacity notifications travel back.
-pub const IN_FLIGHT_BYTES_MAX: usize = 64 << 10;
+pub(crate) const IN_FLIGHT_BYTES_MAX: usize = 64 << 10;
 /// The limit that replaces [`IN_FLIGHT_BYTES_MAX`] while memory is short: one frame. Otherwise
 /// thousands of stalled streams would each hold the full amount.
 pub(super) const IN_FLIGHT_BYTES_MIN: usize = 16 << 10;
 
 /// A handle to a connection. Clones refer to the same connection.
 #[derive(Clone, Debug)]
-pub struct ConnectionHandle {
+pub(crate) struct ConnectionHandle {
     state: Rc<RefCell<HandleState>>,
     client: Option<Rc<Client>>,
 }
@@ -167,7 +167,7 @@ fn borrow_fields(fields: &Fields) -> Vec<Field<'_>> {
 }
 
 /// Sends the only message of a call, and the status OK.
-pub fn send_unary(connection: &mut Connection, stream: u32, message: Bytes) {
+pub(crate) fn send_unary(connection: &mut Connection, stream: u32, message: Bytes) {
     let head = frame_head(message.len());
     if message.len() < COPIED_MAX.get() {
         connection.send_unary_response(stream, &[GRPC], [&head, &message], &[STATUS_OK]);
@@ -191,7 +191,7 @@ pub(super) fn charge_unary(account: Option<&Arc<Account>>, message: Bytes) -> By
 }
 
 /// Executes another thread's command for a stream or for the whole connection.
-pub fn execute_command(connection: &mut Connection, command: ConnectionCommand, now: Time) {
+pub(crate) fn execute_command(connection: &mut Connection, command: ConnectionCommand, now: Time) {
     match command {
         ConnectionCommand::Message { stream, message } => send_unary(connection, stream, message),
         ConnectionCommand::Respond { stream, status, fields, is_over: end_stream } => {
@@ -219,10 +219,6 @@ fn reset(connection: &mut Connection, stream: u32, reason: Reason) {
 }
 
 impl ConnectionHandle {
-    pub fn new(connection: Connection) -> ConnectionHandle {
-        ConnectionHandle::for_client(connection, None)
-    }
-
     pub(crate) fn for_client(
         connection: Connection,
         client: Option<Rc<Client>>,
@@ -249,7 +245,7 @@ impl ConnectionHandle {
     ///
     /// # Panics
     /// The connection is elsewhere.
-    pub fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
+    pub(crate) fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
         let mut state = self.state.borrow_mut();
         let Location::Local(connection) = &mut state.location else {
             panic!("only the thread of a connection drives it");
@@ -260,12 +256,12 @@ impl ConnectionHandle {
         result
     }
 
-    pub fn set_writer(&self, writer: Option<Waker>) {
+    pub(crate) fn set_writer(&self, writer: Option<Waker>) {
         self.state.borrow_mut().writer = writer;
     }
 
     /// Ends all streams, because the socket is closed.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut state = self.state.borrow_mut();
         state.location = Location::Closed;
         for mut waiting in std::mem::take(&mut state.waiting).into_values() {
@@ -275,7 +271,7 @@ impl ConnectionHandle {
 
     /// Hands the state machine to another thread. From now on commands go there, and its events
     /// come to [`handle_event`](Self::handle_event).
-    pub fn detach(
+    pub(crate) fn detach(
         &self,
         id: ConnectionId,
         sender: Rc<BatchSender<(ConnectionId, ConnectionCommand)>>,
@@ -307,7 +303,7 @@ impl ConnectionHandle {
     }
 
     /// Recalls the connection to this thread.
-    pub fn recall(&self) {
+    pub(crate) fn recall(&self) {
         if let Location::Remote(remote) = &mut self.state.borrow_mut().location
             && remote.held.is_none()
         {
@@ -317,7 +313,7 @@ impl ConnectionHandle {
     }
 
     /// Takes the state machine back and executes the commands issued in the meantime.
-    pub fn reattach(&self, mut connection: Connection, now: Time) {
+    pub(crate) fn reattach(&self, mut connection: Connection, now: Time) {
         let mut state = self.state.borrow_mut();
         let Location::Remote(remote) = std::mem::replace(&mut state.location, Location::Closed)
         else {
@@ -339,7 +335,7 @@ impl ConnectionHandle {
     }
 
     /// Handles an event from the thread that owns the connection.
-    pub fn handle_event(&self, event: ConnectionEvent) {
+    pub(crate) fn handle_event(&self, event: ConnectionEvent) {
         let mut state = self.state.borrow_mut();
         let Location::Remote(remote) = &mut state.location else { return };
 
@@ -378,7 +374,7 @@ impl ConnectionHandle {
     }
 
     /// The next part of a request's body.
-    pub fn poll_data(&self, stream: u32, task: &Waker) -> Poll<Inbound> {
+    pub(crate) fn poll_data(&self, stream: u32, task: &Waker) -> Poll<Inbound> {
         let mut state = self.state.borrow_mut();
         if let Some(data) = state.carried_over.get_mut(&stream).and_then(VecDeque::pop_front) {
             return Poll::Ready(Inbound::Data(data));
@@ -417,7 +413,7 @@ impl ConnectionHandle {
     }
 
     /// Resolves to `Ok` when the stream has send capacity, or to `Err` when it is closed.
-    pub fn poll_capacity(&self, stream: u32, task: &Waker) -> Poll<Result<(), ()>> {
+    pub(crate) fn poll_capacity(&self, stream: u32, task: &Waker) -> Poll<Result<(), ()>> {
         let mut state = self.state.borrow_mut();
         let has_capacity = match &mut state.location {
             Location::Local(connection) => connection.is_flushed(stream),
@@ -442,7 +438,7 @@ impl ConnectionHandle {
     }
 
     /// Resolves when the stream is closed.
-    pub fn poll_closed(&self, stream: u32, task: &Waker) -> Poll<()> {
+    pub(crate) fn poll_closed(&self, stream: u32, task: &Waker) -> Poll<()> {
         self.poll_closed_with(stream, task, |wakers| &mut wakers.capacity)
     }
 
@@ -472,7 +468,7 @@ impl ConnectionHandle {
     }
 
     /// Sends the only message of a call, and the status OK.
-    pub fn send_unary(&self, stream: u32, message: Bytes) {
+    pub(crate) fn send_unary(&self, stream: u32, message: Bytes) {
         self.run_or_send(
             stream,
             true,
@@ -482,7 +478,7 @@ impl ConnectionHandle {
         );
     }
 
-    pub fn respond(&self, stream: u32, status: u16, fields: &[Field<'_>], end_stream: bool) {
+    pub(crate) fn respond(&self, stream: u32, status: u16, fields: &[Field<'_>], end_stream: bool) {
         self.run_or_send(
             stream,
             end_stream,
@@ -497,7 +493,7 @@ impl ConnectionHandle {
         );
     }
 
-    pub fn send(&self, stream: u32, data: Bytes) {
+    pub(crate) fn send(&self, stream: u32, data: Bytes) {
         if let Location::Remote(remote) = &mut self.state.borrow_mut().location
             && let Some(mirror) = remote.streams.get_mut(&stream)
         {
@@ -513,7 +509,7 @@ impl ConnectionHandle {
         );
     }
 
-    pub fn finish(&self, stream: u32, trailers: &[Field<'_>]) {
+    pub(crate) fn finish(&self, stream: u32, trailers: &[Field<'_>]) {
         self.run_or_send(
             stream,
             true,
@@ -523,7 +519,7 @@ impl ConnectionHandle {
         );
     }
 
-    pub fn reset(&self, stream: u32, reason: Reason) {
+    pub(crate) fn reset(&self, stream: u32, reason: Reason) {
         self.run_or_send(
             stream,
             true,
@@ -534,7 +530,7 @@ impl ConnectionHandle {
     }
 
     /// Cancels a stream whose response will not be completed.
-    pub fn cancel_if_unfinished(&self, stream: u32) {
+    pub(crate) fn cancel_if_unfinished(&self, stream: u32) {
         let mut state = self.state.borrow_mut();
         // A task that is still reading the request must see that it is closed.
         if let Some(mut waiting) = state.waiting.remove(&stream) {
@@ -553,7 +549,7 @@ impl ConnectionHandle {
     }
 
     /// Starts a graceful shutdown of the connection.
-    pub fn graceful_shutdown(&self, now: Time) {
+    pub(crate) fn graceful_shutdown(&self, now: Time) {
         let mut state = self.state.borrow_mut();
         match &mut state.location {
             Location::Local(connection) => connection.graceful_shutdown(now),

@@ -37,15 +37,15 @@ const GOAWAY_DELAY: Duration = Duration::from_millis(20);
 
 /// A request whose body may still be arriving.
 #[derive(Debug)]
-pub struct Request {
-    pub head: Arc<RequestHead>,
+pub(crate) struct Request {
+    pub(crate) head: Arc<RequestHead>,
     pub body: RequestBody,
 }
 
 impl Request {
     /// Converts the request to the type of the `http` crate. Returns `None` if its path or method
     /// is invalid, or if it has more header names than a `HeaderMap` holds.
-    pub fn into_http(self) -> Option<http::Request<RequestBody>> {
+    pub(crate) fn into_http(self) -> Option<http::Request<RequestBody>> {
         let content_length =
             self.head.content_length.map(|bytes| bytes.min(RELEASED_BYTES_MAX) as usize);
         let mut request = http::Request::new(RequestBody { content_length, ..self.body });
@@ -72,7 +72,7 @@ impl Request {
 
 /// The request body of one stream.
 #[derive(Debug)]
-pub struct RequestBody {
+pub(crate) struct RequestBody {
     link: ConnectionHandle,
     stream: u32,
     upload: Upload,
@@ -82,7 +82,7 @@ pub struct RequestBody {
 
 /// The client has cancelled its request or disconnected.
 #[derive(Clone, Copy, Debug)]
-pub struct RequestCancelled;
+pub(crate) struct RequestCancelled;
 
 impl fmt::Display for RequestCancelled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -93,7 +93,7 @@ impl fmt::Display for RequestCancelled {
 impl std::error::Error for RequestCancelled {}
 
 impl RequestBody {
-    pub fn new(link: ConnectionHandle, stream: u32) -> RequestBody {
+    pub(crate) fn new(link: ConnectionHandle, stream: u32) -> RequestBody {
         RequestBody { link, stream, upload: Upload::default(), content_length: None }
     }
 
@@ -143,7 +143,7 @@ impl RequestBody {
 
     /// The next chunk of the body, or `None` at its end. Reading a chunk releases its flow-control
     /// capacity.
-    pub fn poll_data(
+    pub(crate) fn poll_data(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, RequestCancelled>>> {
@@ -175,7 +175,7 @@ impl http_body::Body for RequestBody {
 
 /// The handle for responding to one request. Dropping it without a response resets the stream.
 #[derive(Debug)]
-pub struct Responder {
+pub(crate) struct Responder {
     link: ConnectionHandle,
     stream: u32,
 }
@@ -187,12 +187,12 @@ impl Drop for Responder {
 }
 
 impl Responder {
-    pub fn new(link: ConnectionHandle, stream: u32) -> Responder {
+    pub(crate) fn new(link: ConnectionHandle, stream: u32) -> Responder {
         Responder { link, stream }
     }
 
     /// Sends the only message of a call, and the status OK.
-    pub fn send_unary(self, message: Bytes) {
+    pub(crate) fn send_unary(self, message: Bytes) {
         self.link.send_unary(self.stream, message);
     }
 
@@ -202,7 +202,7 @@ impl Responder {
     }
 
     /// Ends the stream without a response.
-    pub fn reset(&self, reason: Reason) {
+    pub(crate) fn reset(&self, reason: Reason) {
         self.link.reset(self.stream, reason);
     }
 
@@ -226,7 +226,7 @@ impl Responder {
 }
 
 /// Sends a trailers-only response with this status.
-pub fn send_status(respond: Responder, status: &Status) {
+pub(crate) fn send_status(respond: Responder, status: &Status) {
     send_http_status(respond, StatusCode::OK, status);
 }
 
@@ -236,7 +236,7 @@ pub(crate) fn send_http_status(respond: Responder, http_status: StatusCode, stat
 }
 
 /// The headers of a trailers-only response.
-pub fn status_headers(status: &Status) -> HeaderMap {
+pub(crate) fn status_headers(status: &Status) -> HeaderMap {
     let mut headers = status.trailers();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers
@@ -245,21 +245,21 @@ pub fn status_headers(status: &Status) -> HeaderMap {
 /// Refuses the stream because this member cannot serve it. The client transparently retries the
 /// call, even a write, but only once. So it must first see the GOAWAY of a removed member, or it
 /// would reuse this connection.
-pub fn refuse_stream_after_goaway(respond: Responder) {
+pub(crate) fn refuse_stream_after_goaway(respond: Responder) {
     task::spawn_local(async move {
         time::sleep(GOAWAY_DELAY).await;
         respond.reset(Reason::RefusedStream);
     });
 }
 
-pub fn header_fields(headers: &HeaderMap) -> Vec<Field<'_>> {
+pub(crate) fn header_fields(headers: &HeaderMap) -> Vec<Field<'_>> {
     // Handlers also serve HTTP/1.1. In HTTP/2 these make a response malformed (RFC 9113, 8.2.2).
     let allowed = headers.iter().filter(|(name, _)| *name != CONNECTION && *name != UPGRADE);
     allowed.map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())).collect()
 }
 
 /// Resolves when the client cancels its request.
-pub async fn cancelled(respond: &mut Responder) {
+pub(crate) async fn cancelled(respond: &mut Responder) {
     poll_fn(|cx| respond.poll_closed(cx)).await;
 }
 
@@ -272,7 +272,7 @@ pub(crate) async fn send_page(respond: Responder, method: &http::Method, page: R
 /// Streams a response with backpressure until it is complete or the client cancels. Like Go's
 /// server, it sends nothing before the first part is ready, so a response that ends at once is a
 /// single frame.
-pub async fn send(respond: Responder, response: Response<Body>) {
+pub(crate) async fn send(respond: Responder, response: Response<Body>) {
     let (mut head, body) = response.into_parts();
     let status = head.status.as_u16();
     if body.is_end_stream() {

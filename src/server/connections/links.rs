@@ -22,11 +22,11 @@ impl LinkFaults {
         self.changed.notify_waiters();
     }
 
-    pub fn is_cut(&self, url: &str) -> bool {
+    pub(crate) fn is_cut(&self, url: &str) -> bool {
         self.cut.lock().unwrap_or_else(PoisonError::into_inner).contains(address(url))
     }
 
-    pub async fn until_cut(&self, url: &str) {
+    pub(crate) async fn until_cut(&self, url: &str) {
         loop {
             // The future is created before the check, so that a change in between is not missed.
             let changed = self.changed.notified();

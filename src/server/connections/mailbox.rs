@@ -10,7 +10,7 @@ use crate::platform::runtime::time;
 
 /// Messages that the receiving thread has not taken yet.
 #[derive(Debug)]
-pub struct Mailbox<T> {
+pub(crate) struct Mailbox<T> {
     messages: Mutex<Vec<T>>,
     arrived: Notify,
     /// Whether the sender is gone.
@@ -18,13 +18,13 @@ pub struct Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    pub fn new() -> Arc<Mailbox<T>> {
+    pub(crate) fn new() -> Arc<Mailbox<T>> {
         let is_closed = AtomicBool::new(false);
         Arc::new(Mailbox { messages: Mutex::default(), arrived: Notify::new(), is_closed })
     }
 
     /// Waits for messages and moves them into `batch`. Returns false when the channel is closed.
-    pub async fn recv_batch(&self, batch: &mut Vec<T>) -> bool {
+    pub(crate) async fn recv_batch(&self, batch: &mut Vec<T>) -> bool {
         loop {
             std::mem::swap(
                 batch,
@@ -45,7 +45,7 @@ impl<T> Mailbox<T> {
 
 /// The sending half, which batches this thread's messages.
 #[derive(Debug)]
-pub struct BatchSender<T> {
+pub(crate) struct BatchSender<T> {
     messages: RefCell<Vec<T>>,
     /// Messages that wait for the next delivery.
     deferred: RefCell<Vec<T>>,
@@ -63,7 +63,7 @@ impl<T> Drop for BatchSender<T> {
 }
 
 impl<T> BatchSender<T> {
-    pub fn new(mailbox: Arc<Mailbox<T>>) -> BatchSender<T> {
+    pub(crate) fn new(mailbox: Arc<Mailbox<T>>) -> BatchSender<T> {
         BatchSender {
             messages: RefCell::default(),
             deferred: RefCell::default(),
@@ -73,7 +73,7 @@ impl<T> BatchSender<T> {
         }
     }
 
-    pub fn send(&self, message: T) {
+    pub(crate) fn send(&self, message: T) {
         let mut messages = self.messages.borrow_mut();
         messages.push(message);
         if messages.len() == 1 {
@@ -83,12 +83,12 @@ impl<T> BatchSender<T> {
 
     /// Queues a message without waking the other thread. It is delivered with the next message that
     /// is sent, or after [`flush`](Self::flush).
-    pub fn send_later(&self, message: T) {
+    pub(crate) fn send_later(&self, message: T) {
         self.deferred.borrow_mut().push(message);
     }
 
     /// Delivers the deferred messages.
-    pub fn flush(&self) {
+    pub(crate) fn flush(&self) {
         if !self.deferred.borrow().is_empty() {
             self.written.notify_one();
         }
@@ -96,13 +96,13 @@ impl<T> BatchSender<T> {
 
     /// Number of deliveries so far. The other thread has not seen anything that was sent since the
     /// last delivery.
-    pub fn delivery_count(&self) -> u64 {
+    pub(crate) fn delivery_count(&self) -> u64 {
         self.deliveries.get()
     }
 
     /// Delivers batches to the other thread. The first message wakes this task, which runs after
     /// all tasks that were already ready, so their messages join the batch.
-    pub async fn run(&self) {
+    pub(crate) async fn run(&self) {
         loop {
             self.written.notified().await;
             let mut messages = self.messages.borrow_mut();

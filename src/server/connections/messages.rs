@@ -12,20 +12,20 @@ use crate::connections::tls::MaybeTlsStream;
 use crate::platform::runtime::time::Instant;
 
 /// Identifies a connection among all that a thread has owned.
-pub type ConnectionId = u64;
+pub(crate) type ConnectionId = u64;
 
 /// The id in messages that concern no single connection.
-pub const NO_CONNECTION: ConnectionId = 0;
+pub(crate) const NO_CONNECTION: ConnectionId = 0;
 
 /// Names of header fields with their values.
-pub type Fields = Vec<(Bytes, Bytes)>;
+pub(crate) type Fields = Vec<(Bytes, Bytes)>;
 
 /// The result of a read barrier: `Ok` allows reading the state, and an error goes to the clients.
 /// With `None`, the node thread serves them.
 pub type BarrierResult = Option<Result<(), Error>>;
 
 /// A command to the thread that owns the connection.
-pub enum ConnectionCommand {
+pub(crate) enum ConnectionCommand {
     /// Take ownership of this connection.
     Host(Box<MigratingConnection>),
     /// The only message of a response, and the status OK.
@@ -72,7 +72,7 @@ pub enum ConnectionCommand {
 
 impl ConnectionCommand {
     /// The stream that this command ends, if any.
-    pub fn ended_stream(&self) -> Option<u32> {
+    pub(crate) fn ended_stream(&self) -> Option<u32> {
         match self {
             ConnectionCommand::Message { stream, .. }
             | ConnectionCommand::Respond { stream, is_over: true, .. }
@@ -85,7 +85,7 @@ impl ConnectionCommand {
 }
 
 /// An event from the connection for the thread that serves its requests.
-pub enum ConnectionEvent {
+pub(crate) enum ConnectionEvent {
     Request {
         stream: u32,
         head: Arc<RequestHead>,
@@ -119,7 +119,7 @@ pub enum ConnectionEvent {
 }
 
 /// A connection that is migrating to another thread.
-pub struct MigratingConnection {
+pub(crate) struct MigratingConnection {
     pub connection: Connection,
     pub wire: MaybeTlsStream,
     /// The epoch of the connection's clock.
@@ -128,12 +128,12 @@ pub struct MigratingConnection {
 
 /// A call that was served on its connection's thread.
 pub struct ServedRead {
-    pub head: Arc<RequestHead>,
+    pub(crate) head: Arc<RequestHead>,
     /// The request message.
-    pub question: Bytes,
-    pub asked_at: Instant,
+    pub(crate) question: Bytes,
+    pub(crate) asked_at: Instant,
     /// The call's share of the time that its batch took to read. `None` if nothing was read.
-    pub read_in: Option<Duration>,
+    pub(crate) read_in: Option<Duration>,
     /// The response length in bytes, or the error that the client got.
-    pub answer: Result<usize, Error>,
+    pub(crate) answer: Result<usize, Error>,
 }

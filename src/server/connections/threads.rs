@@ -8,9 +8,9 @@
 //! Writes need a core for the disk's threads, and an I/O thread cannot serve them. So by default
 //! one core stays free of I/O threads while writes outnumber reads.
 
-pub mod io_thread;
+pub(crate) mod io_thread;
 mod reads;
-pub mod shared_node;
+pub(crate) mod shared_node;
 pub(crate) mod slow_reads;
 
 use std::cell::{Cell, RefCell};
@@ -120,7 +120,7 @@ impl Drop for RegistrationGuard<'_> {
 }
 
 /// Serves one request.
-pub type RequestHandler = Rc<dyn Fn(Request, Responder)>;
+pub(crate) type RequestHandler = Rc<dyn Fn(Request, Responder)>;
 
 impl IoThreadPool {
     /// Creates a pool in which connections may use `count` threads, including this thread. With 0,
@@ -148,7 +148,7 @@ impl IoThreadPool {
 
     /// Records that a connection was polled. `seen` is the interval in which that last happened.
     /// Returns whether the connection should migrate.
-    pub fn on_connection_polled(self: &Rc<IoThreadPool>, seen: &Cell<u64>) -> bool {
+    pub(crate) fn on_connection_polled(self: &Rc<IoThreadPool>, seen: &Cell<u64>) -> bool {
         if self.max == 0 {
             return false;
         }
@@ -235,7 +235,7 @@ impl IoThreadPool {
         let thread_events = Arc::clone(&events);
         let node = server.node();
         let accounts = other.accounts.clone();
-        let host = move || io_thread::run_metered(commands, thread_events, node, accounts);
+        let host = move || io_thread::run_io_thread(commands, thread_events, node, accounts);
         if load::start_thread("norn-connections", load, host).is_err() {
             // The connections stay on this thread.
             return;
@@ -258,7 +258,7 @@ impl IoThreadPool {
 
     /// Migrates a connection to the least busy thread. Returns its socket when it comes back, or
     /// `None` if it closed.
-    pub async fn migrate(
+    pub(crate) async fn migrate(
         &self,
         link: &ConnectionHandle,
         wire: MaybeTlsStream,

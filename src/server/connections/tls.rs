@@ -19,7 +19,7 @@ mod revocation;
 
 pub use acceptor::Acceptor;
 pub(crate) use acceptor::{MisplacedPeer, Rejection};
-pub use auto_tls::ensure_certificate;
+pub(crate) use auto_tls::ensure_certificate;
 pub use connector::PeerTlsConnector;
 pub use error::{OptionsError, SetupError};
 pub(crate) use monitor::{FileStatus, TlsMonitor};
@@ -30,7 +30,7 @@ pub use plain_or_tls::MaybeTlsStream;
 /// The identity of a peer that connected with TLS. Each request on such a connection has it in its
 /// extensions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TlsPeerIdentity {
+pub(crate) struct TlsPeerIdentity {
     /// The CommonName of the client's certificate. `None`: there is no certificate, or it has no
     /// name.
     pub common_name: Option<std::sync::Arc<str>>,
@@ -66,6 +66,6 @@ impl From<norn_net::trust::Certificate> for CertNames {
 }
 
 /// Whether a URL has a TLS scheme.
-pub fn is_tls_url(url: &str) -> bool {
+pub(crate) fn is_tls_url(url: &str) -> bool {
     url.starts_with("https:") || url.starts_with("unixs:")
 }

@@ -2,7 +2,7 @@
 
 /// The requests that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ListenerKind {
+pub(crate) enum ListenerKind {
     GrpcAndHttp,
     GrpcOnly,
     HttpOnly,

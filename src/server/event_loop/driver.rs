@@ -200,8 +200,7 @@ impl EventLoop {
 
         let mut disk = self.disk.borrow_mut();
         let drained = inputs.drain(..);
-        let deadline =
-            norn_node::run_turn(&mut node, &mut *disk, Node::install, now, drained, outputs);
+        let deadline = norn_node::run_turn(&mut node, &mut *disk, now, drained, outputs);
         drop(disk);
         self.inbox.borrow_mut().recycle(inputs);
 

@@ -25,12 +25,12 @@ use self::writer::FileWriter;
 use crate::platform::open_files::FdBudget;
 use crate::platform::supervisor::supervise_thread;
 
-pub mod cpu_yield;
+pub(crate) mod cpu_yield;
 mod metrics;
 mod open_readers;
 mod prefetch;
 #[allow(dead_code, reason = "the simulated runtime has its own")]
-pub mod received_snapshot;
+pub(crate) mod received_snapshot;
 pub(crate) mod repair_metrics;
 #[allow(dead_code, reason = "the simulated runtime has its own")]
 pub(crate) mod scrub;

@@ -19,9 +19,9 @@ pub struct FdBudget {
     /// Connections that other members open. Each member needs ten.
     pub members: usize,
     /// Connections to the addresses that serve only metrics.
-    pub metrics: usize,
+    pub(crate) metrics: usize,
     /// Files of the store that are kept open for the next read.
-    pub read_files: usize,
+    pub(crate) read_files: usize,
 }
 
 impl FdBudget {
@@ -39,7 +39,7 @@ impl FdBudget {
     }
 
     /// The budget that goes with this many clients.
-    pub fn for_clients(clients: usize) -> FdBudget {
+    pub(crate) fn for_clients(clients: usize) -> FdBudget {
         let reserved = (clients / 7).clamp(RESERVED_MIN, RESERVED_MAX);
         FdBudget {
             clients,

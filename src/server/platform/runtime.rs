@@ -5,12 +5,12 @@
 //! Only this module differs between the two builds. [`real`](self) re-exports tokio, threads and
 //! files at no cost. `simulated` runs a cluster of machines in one thread, driven by a seed.
 
-pub mod either;
+pub(crate) mod either;
 #[cfg(any(madsim, not(feature = "pprof")))]
 #[path = "runtime/no_profile.rs"]
 pub mod profile;
-pub mod profile_file;
-pub mod write_buffer;
+pub(crate) mod profile_file;
+pub(crate) mod write_buffer;
 
 #[cfg(not(madsim))]
 mod real;

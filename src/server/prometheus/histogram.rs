@@ -15,7 +15,7 @@ pub struct Histogram {
 }
 
 /// A snapshot of a histogram.
-pub struct HistogramSnapshot {
+pub(crate) struct HistogramSnapshot {
     pub counts: Vec<u64>,
     pub count: u64,
     pub sum: f64,
@@ -24,7 +24,7 @@ pub struct HistogramSnapshot {
 impl Histogram {
     /// Makes `count` bounds, each `factor` times the one before. Multiplying step by step gives the
     /// same last digits as in Go.
-    pub fn exponential(start: f64, factor: f64, count: usize) -> Histogram {
+    pub(crate) fn exponential(start: f64, factor: f64, count: usize) -> Histogram {
         let bounds = std::iter::successors(Some(start), |bound| Some(bound * factor));
         Histogram::new(bounds.take(count).collect())
     }
@@ -39,7 +39,7 @@ impl Histogram {
         Histogram::exponential(0.001, 2.0, 14)
     }
 
-    pub fn bounds(&self) -> &[f64] {
+    pub(crate) fn bounds(&self) -> &[f64] {
         &self.bounds
     }
 
@@ -49,12 +49,12 @@ impl Histogram {
     }
 
     /// Adds a duration to a histogram in milliseconds.
-    pub fn observe_ms(&self, took: Duration) {
+    pub(crate) fn observe_ms(&self, took: Duration) {
         self.observe(took.saturating_mul(1_000));
     }
 
     /// Adds `count` values of the same duration.
-    pub fn observe_many(&self, each: Duration, count: u64) {
+    pub(crate) fn observe_many(&self, each: Duration, count: u64) {
         let ns = u64::try_from(each.as_nanos()).unwrap_or(u64::MAX);
         self.sum_ns.fetch_add(ns.saturating_mul(count), Ordering::Relaxed);
         self.count.fetch_add(count, Ordering::Relaxed);
@@ -67,7 +67,7 @@ impl Histogram {
 
     /// Replaces the content by values that were counted elsewhere. The last number in `counts` is
     /// for values above all bounds.
-    pub fn fill(&self, counts: &[u64], sum: u64) {
+    pub(crate) fn fill(&self, counts: &[u64], sum: u64) {
         for (counter, count) in self.counts.iter().zip(counts) {
             counter.store(*count, Ordering::Relaxed);
         }
@@ -75,7 +75,7 @@ impl Histogram {
         self.sum_ns.store(sum.saturating_mul(1_000_000_000), Ordering::Relaxed);
     }
 
-    pub fn read(&self) -> HistogramSnapshot {
+    pub(crate) fn read(&self) -> HistogramSnapshot {
         HistogramSnapshot {
             counts: self.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect(),
             count: self.count.load(Ordering::Relaxed),

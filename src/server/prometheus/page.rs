@@ -8,7 +8,7 @@ use super::histogram::Histogram;
 
 /// A metrics page: the text of each metric family by name.
 #[derive(Default)]
-pub struct MetricsPage {
+pub(crate) struct MetricsPage {
     families: BTreeMap<&'static str, String>,
 }
 
@@ -16,27 +16,27 @@ pub struct MetricsPage {
 pub(crate) type Labels<'a> = &'a [(&'a str, &'a str)];
 
 impl MetricsPage {
-    pub fn counter(&mut self, name: &'static str, help: &str, value: u64) {
+    pub(crate) fn counter(&mut self, name: &'static str, help: &str, value: u64) {
         self.counters(name, help).sample(&[], value as f64);
     }
 
-    pub fn gauge(&mut self, name: &'static str, help: &str, value: f64) {
+    pub(crate) fn gauge(&mut self, name: &'static str, help: &str, value: f64) {
         self.gauges(name, help).sample(&[], value);
     }
 
-    pub fn histogram(&mut self, name: &'static str, help: &str, histogram: &Histogram) {
+    pub(crate) fn histogram(&mut self, name: &'static str, help: &str, histogram: &Histogram) {
         self.histograms(name, help).histogram(&[], histogram);
     }
 
-    pub fn counters(&mut self, name: &'static str, help: &str) -> Family<'_> {
+    pub(crate) fn counters(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(name, help, "counter")
     }
 
-    pub fn gauges(&mut self, name: &'static str, help: &str) -> Family<'_> {
+    pub(crate) fn gauges(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(name, help, "gauge")
     }
 
-    pub fn histograms(&mut self, name: &'static str, help: &str) -> Family<'_> {
+    pub(crate) fn histograms(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(name, help, "histogram")
     }
 
@@ -48,13 +48,13 @@ impl MetricsPage {
         Family { name, header_len: text.len() - head, text }
     }
 
-    pub fn finish(self) -> String {
+    pub(crate) fn finish(self) -> String {
         self.families.into_values().collect()
     }
 }
 
 /// A metric with its samples. It is shown only if it has any.
-pub struct Family<'a> {
+pub(crate) struct Family<'a> {
     name: &'static str,
     text: &'a mut String,
     /// Length of the text before the first sample.
@@ -62,12 +62,12 @@ pub struct Family<'a> {
 }
 
 impl Family<'_> {
-    pub fn sample(&mut self, labels: Labels<'_>, value: f64) -> &mut Self {
+    pub(crate) fn sample(&mut self, labels: Labels<'_>, value: f64) -> &mut Self {
         self.line("", labels, None, &format_number(value));
         self
     }
 
-    pub fn histogram(&mut self, labels: Labels<'_>, histogram: &Histogram) -> &mut Self {
+    pub(crate) fn histogram(&mut self, labels: Labels<'_>, histogram: &Histogram) -> &mut Self {
         let snapshot = histogram.read();
         let mut below = 0;
         for (bound, count) in histogram.bounds().iter().zip(&snapshot.counts) {

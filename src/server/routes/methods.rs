@@ -6,7 +6,7 @@ use super::Needs;
 
 /// How a method is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Route {
+pub(crate) enum Route {
     Unary(Method),
     RangeStream,
     Watch,
@@ -76,7 +76,7 @@ pub(crate) const fn bidi_stream(
 
 /// Locks and elections. Each is made of several simpler calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Recipe {
+pub(crate) enum Recipe {
     Lock,
     Unlock,
     Campaign,

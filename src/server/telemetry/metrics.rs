@@ -18,19 +18,20 @@ mod process;
 mod turns;
 
 pub(crate) use self::member::write_key_limits;
-pub use grpc::{CLIENT_API_VERSION, GrpcMetrics, StartedCall, StreamFailure};
-pub use health::HealthMetrics;
-pub use network::NetworkMetrics;
-pub use turns::{RequestInfo, TurnMetrics};
+pub(crate) use grpc::{CLIENT_API_VERSION, StreamFailure};
+pub(crate) use grpc::{GrpcMetrics, StartedCall};
+pub(crate) use health::HealthMetrics;
+pub(crate) use network::NetworkMetrics;
+pub(crate) use turns::{RequestInfo, TurnMetrics};
 
 use norn_node::Node;
 
-pub use crate::platform::disk::DiskMetrics;
+pub(crate) use crate::platform::disk::DiskMetrics;
 use crate::platform::runtime::disk::Reader;
 use crate::prometheus::{Histogram, MetricsPage};
 
 /// Everything that the metrics are collected from.
-pub struct MetricSources<'a> {
+pub(crate) struct MetricSources<'a> {
     pub node: &'a Node<Reader>,
     pub turns: &'a TurnMetrics,
     pub disk: &'a DiskMetrics,
@@ -38,13 +39,13 @@ pub struct MetricSources<'a> {
     pub members: &'a NetworkMetrics,
     pub health: &'a HealthMetrics,
     /// Number of watch responses that their connections have not consumed yet.
-    pub watch_responses_queued: usize,
+    pub(crate) watch_responses_queued: usize,
     /// Number of previous scrapes.
-    pub scrapes: u64,
+    pub(crate) scrapes: u64,
 }
 
 /// Gives access to the [`MetricSources`].
-pub trait MetricsProvider {
+pub(crate) trait MetricsProvider {
     /// Calls `f` with the sources for one scrape.
     fn with_sources<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T;
 
@@ -53,12 +54,12 @@ pub trait MetricsProvider {
 }
 
 /// Writes process metrics such as memory and open files.
-pub fn write_process(page: &mut MetricsPage) {
+pub(crate) fn write_process(page: &mut MetricsPage) {
     process::write(page);
 }
 
 /// Renders all metrics as text.
-pub fn render(provider: &impl MetricsProvider) -> String {
+pub(crate) fn render(provider: &impl MetricsProvider) -> String {
     let mut page = provider.with_sources(write);
     provider.write_more(&mut page);
     page.finish()

@@ -26,7 +26,7 @@ pub struct Bucket {
     root: u64,
     inline: Option<Bytes>,
     /// bbolt's counter for the caller's use; etcd does not use it.
-    pub sequence: u64,
+    pub(crate) sequence: u64,
 }
 
 /// Maximum tree depth. No valid tree is deeper, so a deeper one has a cycle.

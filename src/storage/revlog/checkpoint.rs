@@ -422,7 +422,7 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Size of the newest index image, if its dead-record count is still current, so that a restart
     /// would find it exact. The image may be old.
-    pub fn index_bytes(&self) -> Option<u64> {
+    pub(crate) fn index_bytes(&self) -> Option<u64> {
         (self.images.dead_count == Some(self.dead_count)).then_some(self.images.bytes)
     }
 

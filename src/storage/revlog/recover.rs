@@ -207,27 +207,17 @@ impl<R: DiskRead> RevisionLog<R> {
         }
 
         let mut ops = Vec::new();
-        let (mut log, ticket) = RevisionLog::begin_create_salted(reader, dir, opts, salt, &mut ops);
+        let (mut log, ticket) = RevisionLog::begin_create(reader, dir, opts, salt, &mut ops);
         ops.iter().try_for_each(|op| disk.execute(op))?;
         let has_succeeded = true;
         log.complete_checkpoint(ticket, has_succeeded);
         Ok(log)
     }
 
-    /// Emits the creation of an empty log in the new directory `dir`. It accepts appends
-    /// immediately. When the operations complete, pass the ticket to
-    /// [`RevisionLog::complete_checkpoint`]. The log has the salt 0, which means none.
+    /// Emits the creation of an empty log in the new directory `dir`, with the `salt` of
+    /// [`RevisionLog::create`]. It accepts appends immediately. When the operations complete, pass
+    /// the ticket to [`RevisionLog::complete_checkpoint`].
     pub fn begin_create(
-        reader: R,
-        dir: FileName,
-        opts: RevLogOptions,
-        ops: &mut Vec<DiskOp>,
-    ) -> (RevisionLog<R>, CheckpointTicket) {
-        RevisionLog::begin_create_salted(reader, dir, opts, 0, ops)
-    }
-
-    /// Like [`RevisionLog::begin_create`], with the `salt` of [`RevisionLog::create`].
-    pub fn begin_create_salted(
         reader: R,
         dir: FileName,
         opts: RevLogOptions,

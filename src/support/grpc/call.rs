@@ -1,6 +1,6 @@
 //! The gRPC layer above HTTP/2: message framing, compression, deadlines and status codes.
 
-pub mod compression;
+pub(crate) mod compression;
 pub mod message;
 pub mod status;
 pub mod timeout;

@@ -35,10 +35,10 @@ pub const PADDED: u8 = 0x8;
 pub const PRIORITIZED: u8 = 0x20;
 
 /// Length of a frame header.
-pub const HEAD_BYTES: usize = 9;
+pub(crate) const HEAD_BYTES: usize = 9;
 /// Size of the largest payload that we accept. It is the smallest limit that the RFC allows, and
 /// the default of all clients.
-pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// The first bytes of every connection (RFC, section 3.4).
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Buffer capacity kept for the next partial frame. Larger buffers are shrunk, because most
@@ -74,7 +74,7 @@ impl FrameHead {
     }
 
     /// Encodes the frame header.
-    pub fn to_bytes(self) -> [u8; HEAD_BYTES] {
+    pub(crate) fn to_bytes(self) -> [u8; HEAD_BYTES] {
         let [_, a, b, c] = (self.len as u32).to_be_bytes();
         let [d, e, f, g] = self.stream.to_be_bytes();
         [a, b, c, self.kind, self.flags, d, e, f, g]
@@ -168,7 +168,7 @@ fn check_len(head: FrameHead) -> Result<(), Http2Error> {
 ///
 /// # Errors
 /// The padding is longer than the payload.
-pub fn without_padding(head: FrameHead, payload: &[u8]) -> Result<&[u8], Http2Error> {
+pub(crate) fn without_padding(head: FrameHead, payload: &[u8]) -> Result<&[u8], Http2Error> {
     if !head.has_flag(PADDED) {
         return Ok(payload);
     }

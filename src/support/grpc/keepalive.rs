@@ -40,7 +40,7 @@ pub struct Keepalive {
 
 /// What to do after checking the keepalive timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeepaliveAction {
+pub(crate) enum KeepaliveAction {
     /// Check again at this time.
     Later(Time),
     /// Send a ping now, and check again at this time.
@@ -63,19 +63,19 @@ impl Keepalive {
     }
 
     /// Records that data arrived from the client.
-    pub fn on_receive(&mut self, now: Time) {
+    pub(crate) fn on_receive(&mut self, now: Time) {
         self.last_received = now;
         self.ping_deadline = None;
     }
 
     /// Records that the server sent on a stream, which resets the ping strikes.
-    pub fn on_send(&mut self) {
+    pub(crate) fn on_send(&mut self) {
         self.has_sent = true;
     }
 
     /// Counts a client ping. Returns `false` if the client has too many strikes.
     #[must_use]
-    pub fn allows_ping(&mut self, now: Time, has_streams: bool) -> bool {
+    pub(crate) fn allows_ping(&mut self, now: Time, has_streams: bool) -> bool {
         let since = self.last_ping.replace(now).map(|last| now.saturating_sub(last));
         if std::mem::take(&mut self.has_sent) {
             self.strikes = 0;
@@ -93,7 +93,7 @@ impl Keepalive {
     }
 
     /// Checks the timer and returns what to do.
-    pub fn handle_timeout(&mut self, now: Time) -> KeepaliveAction {
+    pub(crate) fn handle_timeout(&mut self, now: Time) -> KeepaliveAction {
         if let Some(until) = self.ping_deadline {
             return if now < until { KeepaliveAction::Later(until) } else { KeepaliveAction::Lost };
         }

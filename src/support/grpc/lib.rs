@@ -15,14 +15,14 @@
 pub mod call;
 pub mod connection;
 pub mod frame;
-pub mod head;
-pub mod hpack;
+mod head;
+mod hpack;
 pub mod keepalive;
-pub mod output;
-pub mod reason;
+mod output;
+mod reason;
 pub mod settings;
-pub mod stream;
-pub mod window;
+mod stream;
+mod window;
 
 pub use connection::{Backpressure, Connection, Inbound, Limits, MemoryUsage, StreamEvent};
 pub use head::RequestHead;

@@ -13,7 +13,7 @@ use crate::window::{RecvWindow, SendWindow};
 
 /// State of a stream. The server never initiates streams, so half of the RFC's states do not occur.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub(crate) enum State {
     /// The client has not used this stream id.
     Idle,
     /// Both sides may send.
@@ -29,7 +29,7 @@ pub enum State {
 
 /// What to do with a received frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FrameAction {
+pub(crate) enum FrameAction {
     /// Process the frame.
     Accept,
     /// Discard the frame.
@@ -42,7 +42,7 @@ pub enum FrameAction {
 
 impl State {
     /// Decides how to treat a frame of type `kind` in this state (RFC, section 5.1).
-    pub fn action_for(self, kind: u8) -> FrameAction {
+    pub(crate) fn action_for(self, kind: u8) -> FrameAction {
         use State::{Closed, HalfClosed, Idle, LocallyReset, Open};
         match (self, kind) {
             (_, PRIORITY) => FrameAction::Ignore,
@@ -62,29 +62,29 @@ impl State {
 
 /// An open or half-closed stream.
 #[derive(Debug)]
-pub struct Stream {
+pub(crate) struct Stream {
     /// The request headers.
-    pub head: Arc<RequestHead>,
+    pub(crate) head: Arc<RequestHead>,
     /// Whether the client has sent END_STREAM.
-    pub is_read: bool,
+    pub(crate) is_read: bool,
     /// Request data that the handler has not read.
-    pub inbound: RecvBuffer,
+    pub(crate) inbound: RecvBuffer,
     /// Whether the handler is waiting for data.
-    pub wants_data: bool,
+    pub(crate) wants_data: bool,
     /// The stream's receive window.
-    pub receiving: RecvWindow,
+    pub(crate) receiving: RecvWindow,
     /// Bytes of `content-length` that have yet to arrive. `None` without that header.
-    pub announced: Option<u64>,
+    pub(crate) announced: Option<u64>,
     /// The stream's send window.
-    pub sending: SendWindow,
+    pub(crate) sending: SendWindow,
     /// Response data that waits for flow control.
-    pub outbound: VecDeque<Bytes>,
+    pub(crate) outbound: VecDeque<Bytes>,
     /// How the response ends after `outbound`.
-    pub ending: ResponseEnd,
+    pub(crate) ending: ResponseEnd,
     /// Whether the stream is in the connection's send queue.
-    pub is_queued: bool,
+    pub(crate) is_queued: bool,
     /// Whether the handler is waiting for send capacity on this stream.
-    pub wants_room: bool,
+    pub(crate) wants_room: bool,
 }
 
 impl Stream {
@@ -100,7 +100,7 @@ impl Stream {
 
 /// Received request data that the handler has not read.
 #[derive(Debug, Default)]
-pub struct RecvBuffer {
+pub(crate) struct RecvBuffer {
     chunks: VecDeque<Bytes>,
     /// Coalesced small frames that follow `chunks`.
     tail: Vec<u8>,
@@ -112,17 +112,17 @@ const COALESCE_BYTES_MAX: Knob<usize> = Knob::new(4 << 10, 1..=64);
 
 impl RecvBuffer {
     /// Number of buffered bytes.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// Whether no data is buffered.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Appends a copy of `data`.
-    pub fn push(&mut self, data: &[u8]) {
+    pub(crate) fn push(&mut self, data: &[u8]) {
         self.len += data.len();
         if self.tail.len() + data.len() > COALESCE_BYTES_MAX.get() && !self.tail.is_empty() {
             self.chunks.push_back(std::mem::take(&mut self.tail).into());
@@ -135,7 +135,7 @@ impl RecvBuffer {
     }
 
     /// Removes and returns the oldest chunk, if any.
-    pub fn pop(&mut self) -> Option<Bytes> {
+    pub(crate) fn pop(&mut self) -> Option<Bytes> {
         let next = self.chunks.pop_front().unwrap_or_else(|| std::mem::take(&mut self.tail).into());
         self.len -= next.len();
         (!next.is_empty()).then_some(next)
@@ -144,7 +144,7 @@ impl RecvBuffer {
 
 /// How a response ends after its data.
 #[derive(Debug, Default)]
-pub enum ResponseEnd {
+pub(crate) enum ResponseEnd {
     /// The response is not finished.
     #[default]
     NotYet,
@@ -155,7 +155,7 @@ pub enum ResponseEnd {
 }
 
 /// The streams of a connection by id. They are boxed so that the map does not move large values.
-pub type Streams = BTreeMap<u32, Box<Stream>>;
+pub(crate) type Streams = BTreeMap<u32, Box<Stream>>;
 
 #[cfg(test)]
 mod tests {

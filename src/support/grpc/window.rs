@@ -3,13 +3,13 @@
 use crate::reason::Reason;
 
 /// Size of each window at the start of a connection (RFC, section 6.9.2).
-pub const INITIAL_BYTES: u32 = 65_535;
+pub(crate) const INITIAL_BYTES: u32 = 65_535;
 /// Maximum size of a window (RFC, section 6.9.1).
-pub const BYTES_MAX: u32 = (1 << 31) - 1;
+pub(crate) const BYTES_MAX: u32 = (1 << 31) - 1;
 
 /// A receive window: how many bytes the client may still send.
 #[derive(Clone, Copy, Debug)]
-pub struct RecvWindow {
+pub(crate) struct RecvWindow {
     size: u32,
     available: u32,
     /// Bytes that were consumed but not yet announced in a WINDOW_UPDATE.
@@ -20,21 +20,21 @@ pub struct RecvWindow {
 
 impl RecvWindow {
     /// Creates a window of `size` bytes. Panics above [`BYTES_MAX`].
-    pub fn new(size: u32) -> RecvWindow {
+    pub(crate) fn new(size: u32) -> RecvWindow {
         assert!(size <= BYTES_MAX, "a window of {size} bytes");
         RecvWindow { size, available: size, released: 0, ahead: 0 }
     }
 
     /// # Errors
     /// The client has exceeded the window.
-    pub fn receive(&mut self, bytes: u32) -> Result<(), Reason> {
+    pub(crate) fn receive(&mut self, bytes: u32) -> Result<(), Reason> {
         self.available = self.available.checked_sub(bytes).ok_or(Reason::FlowControlError)?;
         Ok(())
     }
 
     /// Releases consumed bytes. Returns the increment for a WINDOW_UPDATE, but only once half of
     /// the window is released, because each update costs as much as a small response.
-    pub fn release(&mut self, bytes: u32) -> Option<u32> {
+    pub(crate) fn release(&mut self, bytes: u32) -> Option<u32> {
         self.release_from(bytes, self.size / 2)
     }
 
@@ -82,28 +82,28 @@ impl RecvWindow {
 /// A send window: how many bytes we may still send. It becomes negative if the client lowers its
 /// initial window size.
 #[derive(Clone, Copy, Debug)]
-pub struct SendWindow(i64);
+pub(crate) struct SendWindow(i64);
 
 impl SendWindow {
     /// Creates a window of `size` bytes.
-    pub fn new(size: u32) -> SendWindow {
+    pub(crate) fn new(size: u32) -> SendWindow {
         SendWindow(i64::from(size))
     }
 
     /// Bytes that may be sent now.
-    pub fn available(self) -> usize {
+    pub(crate) fn available(self) -> usize {
         usize::try_from(self.0).unwrap_or(0)
     }
 
     /// Consumes `bytes` of the window. Panics if they are not available.
-    pub fn consume(&mut self, bytes: usize) {
+    pub(crate) fn consume(&mut self, bytes: usize) {
         assert!(bytes <= self.available(), "{bytes} bytes exceed the send window of {}", self.0);
         self.0 -= bytes as i64;
     }
 
     /// # Errors
     /// The window would be larger than the RFC allows.
-    pub fn grow(&mut self, bytes: i64) -> Result<(), Reason> {
+    pub(crate) fn grow(&mut self, bytes: i64) -> Result<(), Reason> {
         self.0 += bytes;
         if self.0 <= i64::from(BYTES_MAX) { Ok(()) } else { Err(Reason::FlowControlError) }
     }

@@ -2,7 +2,7 @@
 //! wildcards and TCP keepalive.
 
 pub mod happy_eyeballs;
-pub mod keep_alive;
+pub(crate) mod keep_alive;
 mod listen;
 mod resolve;
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
 use norn_command::flags::CommandLine;
 
-pub fn command_error(message: impl std::fmt::Display) -> CommandError {
+pub(crate) fn command_error(message: impl std::fmt::Display) -> CommandError {
     CommandError::new(norn_command::exit::ERROR, message)
 }
 
-pub fn one_argument<'a>(line: &'a CommandLine, command: &str) -> CommandResult<&'a Path> {
+pub(crate) fn one_argument<'a>(line: &'a CommandLine, command: &str) -> CommandResult<&'a Path> {
     match &line.args[..] {
         [path] => Ok(Path::new(path)),
         _ => bad_args(format!("{command} requires exactly one argument")),
@@ -18,7 +18,7 @@ pub fn one_argument<'a>(line: &'a CommandLine, command: &str) -> CommandResult<&
 }
 
 /// How long to wait for a locked data directory. `--timeout=0` means no limit.
-pub fn lock_timeout(line: &CommandLine) -> Duration {
+pub(crate) fn lock_timeout(line: &CommandLine) -> Duration {
     match norn_go::parse_duration_ns(line.text("timeout")) {
         Some(0) => Duration::MAX,
         _ => line.duration("timeout"),
@@ -26,7 +26,7 @@ pub fn lock_timeout(line: &CommandLine) -> Duration {
 }
 
 /// The values of required flags. A missing one is an error.
-pub fn required<'a, const N: usize>(
+pub(crate) fn required<'a, const N: usize>(
     line: &'a CommandLine,
     names: [&str; N],
 ) -> CommandResult<[&'a str; N]> {

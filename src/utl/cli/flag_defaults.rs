@@ -14,7 +14,7 @@ pub fn cli_spec(program: &str) -> CliSpec {
     }
 }
 
-pub static GLOBALS: &[Flag] = &[
+pub(crate) static GLOBALS: &[Flag] = &[
     flag(
         "timeout",
         Time,
@@ -38,7 +38,7 @@ const fn command(
 
 const DATA_DIR: Flag = flag("data-dir", Text, "", "the data directory");
 
-pub static COMMANDS: &[CommandSpec] = &[
+pub(crate) static COMMANDS: &[CommandSpec] = &[
     command("completion", "bash|fish|powershell|zsh", "Prints a shell completion script", &[]),
     command("defrag", "", "Reclaims unused space in a data directory", &[DATA_DIR]),
     command(

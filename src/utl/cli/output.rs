@@ -8,7 +8,7 @@ use norn_mvcc::KvHash;
 use crate::snapshot::status::SnapshotStatus;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OutputFormat {
+pub(crate) enum OutputFormat {
     Simple,
     Json,
     Fields,
@@ -18,7 +18,7 @@ pub enum OutputFormat {
 impl OutputFormat {
     /// # Errors
     /// The format is unknown.
-    pub fn parse(text: &str) -> CommandResult<OutputFormat> {
+    pub(crate) fn parse(text: &str) -> CommandResult<OutputFormat> {
         match text {
             "simple" => Ok(OutputFormat::Simple),
             "json" => Ok(OutputFormat::Json),
@@ -93,7 +93,7 @@ fn render(form: OutputFormat, columns: &[Column]) -> String {
     }
 }
 
-pub fn format_status(form: OutputFormat, status: &SnapshotStatus) -> String {
+pub(crate) fn format_status(form: OutputFormat, status: &SnapshotStatus) -> String {
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     let hash = ColumnValue::Formatted(i64::from(status.hash), format!("{:x}", status.hash));
     let bytes = ColumnValue::Formatted(number(status.bytes), go::format_size(status.bytes));
@@ -124,7 +124,7 @@ pub fn format_status(form: OutputFormat, status: &SnapshotStatus) -> String {
     )
 }
 
-pub fn format_hash_kv(format: OutputFormat, hash: &KvHash) -> String {
+pub(crate) fn format_hash_kv(format: OutputFormat, hash: &KvHash) -> String {
     let column = |json, field, header, number| Column {
         json,
         field,

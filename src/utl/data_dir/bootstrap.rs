@@ -54,23 +54,23 @@ pub enum BootstrapError {
 }
 
 /// The initial contents of a member's log.
-pub struct InitialLog {
+pub(crate) struct InitialLog {
     pub id: u64,
-    pub cluster_id: u64,
+    pub(crate) cluster_id: u64,
     /// The entries that precede the database's state: the initial membership.
-    pub bootstrap_entries: Vec<WalEntry>,
+    pub(crate) bootstrap_entries: Vec<WalEntry>,
     /// Position of the last entry that the database contains.
     pub applied: LogPosition,
     /// Entries after the state of the database.
-    pub following: Vec<WalEntry>,
+    pub(crate) following: Vec<WalEntry>,
     pub state: WalHardState,
     pub conf_state: ConfState,
     /// The list of members, in the form that etcd 3.6 reads.
-    pub members_json: String,
+    pub(crate) members_json: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogPosition {
+pub(crate) struct LogPosition {
     pub index: u64,
     pub term: u64,
 }
@@ -81,7 +81,7 @@ impl InitialLog {
     ///
     /// # Errors
     /// `name` is not one of the members. The message is etcd's.
-    pub fn from_members(
+    pub(crate) fn from_members(
         name: &str,
         members: &[Member],
         cluster_version: Option<&str>,
@@ -136,7 +136,7 @@ fn add_node_entry(member: &Member, index: u64) -> WalEntry {
 ///
 /// # Errors
 /// There is already data there. The message is etcd's.
-pub fn check_empty(paths: &DataDirPaths) -> Result<(), BootstrapError> {
+pub(crate) fn check_empty(paths: &DataDirPaths) -> Result<(), BootstrapError> {
     check_has_only(paths, |_| false)
 }
 
@@ -179,7 +179,7 @@ fn check_has_only(
 /// # Errors
 /// The disk is full, the database is damaged, or a member already exists there. Only the files that
 /// were written are removed.
-pub fn write_member(
+pub(crate) fn write_member(
     paths: &DataDirPaths,
     initial_log: &InitialLog,
     from: &Database,
@@ -358,7 +358,7 @@ fn create_private_dir(dir: &Path) -> Result<(), FileError> {
 ///
 /// # Errors
 /// The rename failed. The message names both paths.
-pub fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
     entries::rename(from, to).map_err(|source| FileError::Rename {
         from: from.to_owned(),
         to: to.to_owned(),

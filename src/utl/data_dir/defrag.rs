@@ -18,7 +18,7 @@ use norn_files::lock::{DirectoryLock, LockError};
 
 /// Why a data directory cannot be defragmented.
 #[derive(Debug, thiserror::Error)]
-pub enum DefragError {
+pub(crate) enum DefragError {
     #[error(transparent)]
     Lock(#[from] LockError),
     #[error(transparent)]
@@ -33,7 +33,10 @@ pub enum DefragError {
 ///
 /// # Errors
 /// The directory is in use or damaged, or the disk is full. The data stays as it was.
-pub fn defragment(place: DataDirPaths, timeout: std::time::Duration) -> Result<(), DefragError> {
+pub(crate) fn defragment(
+    place: DataDirPaths,
+    timeout: std::time::Duration,
+) -> Result<(), DefragError> {
     let _lock = DirectoryLock::for_tool(&place, timeout)?;
     if !offline_member::is_etcd_dir(&place) {
         return defragment_norn(&place);

@@ -20,9 +20,9 @@ use crate::log;
 use norn_files::DataDirPaths;
 use norn_files::lock::DirectoryLock;
 
-pub use self::error::ExportError;
+pub(crate) use self::error::ExportError;
 
-pub struct Exported {
+pub(crate) struct Exported {
     pub id: u64,
     pub revision: i64,
     /// The oldest etcd version that starts with the data, if known.
@@ -30,20 +30,11 @@ pub struct Exported {
 }
 
 /// Writes the member in `from` to `to`. `from` does not change. The export is for the etcd version
-/// that the cluster was migrated from.
+/// `target`, or else for the one that the cluster was migrated from.
 ///
 /// # Errors
 /// `from` is in use or damaged, `to` is not empty, or the disk is full.
-pub fn export(
-    from: DataDirPaths,
-    to: &DataDirPaths,
-    timeout: Duration,
-) -> Result<Exported, ExportError> {
-    export_for(from, to, timeout, None)
-}
-
-/// Like [`export`], for the etcd version `target` if there is one.
-pub(crate) fn export_for(
+pub(crate) fn export(
     from: DataDirPaths,
     to: &DataDirPaths,
     timeout: Duration,

@@ -24,17 +24,17 @@ use norn_files::lock::{DirectoryLock, LockError};
 use norn_files::{DataDirPaths, LayeredDisk};
 
 /// Major and minor version.
-pub type Version = (u64, u64);
+pub(crate) type Version = (u64, u64);
 
 /// The oldest version that can be migrated.
-pub const OLDEST: Version = (3, 5);
-pub const NEWEST: Version = (3, 7);
+pub(crate) const OLDEST: Version = (3, 5);
+pub(crate) const NEWEST: Version = (3, 7);
 /// The first version that writes its version into the database.
 const FIRST_WITH_STORAGE_VERSION: Version = (3, 6);
 
 /// Why the storage version cannot be changed.
 #[derive(Debug, thiserror::Error)]
-pub enum MigrateError {
+pub(crate) enum MigrateError {
     #[error("wrong target version format, expected \"X.Y\", got {}", go::quote(text.as_bytes()))]
     InvalidVersion { text: String },
     #[error(
@@ -75,7 +75,7 @@ pub enum MigrateError {
 
 /// # Errors
 /// `text` is not a version. The message is etcdutl's.
-pub fn parse_version(text: &str) -> Result<Version, MigrateError> {
+pub(crate) fn parse_version(text: &str) -> Result<Version, MigrateError> {
     let parts: Option<Vec<u64>> = text.split('.').map(|part| part.parse().ok()).collect();
     match parts.as_deref() {
         Some([major, minor]) => Ok((*major, *minor)),
@@ -83,18 +83,18 @@ pub fn parse_version(text: &str) -> Result<Version, MigrateError> {
     }
 }
 
-pub struct Migration {
-    pub place: DataDirPaths,
+pub(crate) struct Migration {
+    pub(crate) place: DataDirPaths,
     pub target: Version,
     /// Whether the log may have entries that the target version cannot read.
-    pub force: bool,
-    pub lock_timeout: std::time::Duration,
+    pub(crate) force: bool,
+    pub(crate) lock_timeout: std::time::Duration,
 }
 
 impl Migration {
     /// # Errors
     /// The data cannot be changed to the target version. The message is etcdutl's.
-    pub fn execute(&self) -> Result<(), MigrateError> {
+    pub(crate) fn execute(&self) -> Result<(), MigrateError> {
         let _lock = DirectoryLock::for_tool(&self.place, self.lock_timeout)?;
         let (major, minor) = self.target;
         let shown = format!("{major}.{minor}");

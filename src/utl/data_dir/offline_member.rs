@@ -31,7 +31,7 @@ pub struct OfflineMember {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberIdentity {
     pub id: u64,
-    pub cluster_id: u64,
+    pub(crate) cluster_id: u64,
 }
 
 /// Which log entries to apply.
@@ -81,7 +81,7 @@ impl OfflineMember {
     ///
     /// # Errors
     /// The member could not start there: there is no log, or the data is damaged.
-    pub fn read_only(
+    pub(crate) fn read_only(
         place: DataDirPaths,
         entries: EntryScope,
         scratch: &Path,
@@ -94,7 +94,7 @@ impl OfflineMember {
     ///
     /// # Errors
     /// The member could not start there: there is no log, or the data is damaged.
-    pub fn writable(place: DataDirPaths) -> Result<OfflineMember, MemberError> {
+    pub(crate) fn writable(place: DataDirPaths) -> Result<OfflineMember, MemberError> {
         OfflineMember::open(LayeredDisk::plain(place.clone()), EntryScope::Committed, place)
     }
 
@@ -183,7 +183,7 @@ impl OfflineMember {
     ///
     /// # Errors
     /// The disk is full, or the data is damaged.
-    pub fn export_database(&mut self) -> Result<PathBuf, MemberError> {
+    pub(crate) fn export_database(&mut self) -> Result<PathBuf, MemberError> {
         let name = self.request(Method::Export, Bytes::new())?;
         Ok(self.place.path(&FileName::new(String::from_utf8_lossy(&name))))
     }
@@ -208,10 +208,10 @@ fn commit_all(disk: &mut LayeredDisk, dir: &FileName) -> Result<(), MemberError>
 
 /// The path of etcd's database. In a Norn data directory it holds a placeholder, which keeps etcd
 /// from starting there.
-pub const ETCD_DATABASE: &str = "member/snap/db";
+pub(crate) const ETCD_DATABASE: &str = "member/snap/db";
 
 /// Whether the directory was last used by etcd.
-pub fn is_etcd_dir(place: &DataDirPaths) -> bool {
+pub(crate) fn is_etcd_dir(place: &DataDirPaths) -> bool {
     let database = place.path(&FileName::new(ETCD_DATABASE));
     database.is_file()
         && !is_placeholder(&database)

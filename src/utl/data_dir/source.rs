@@ -18,7 +18,7 @@ use norn_files::lock::{DirectoryLock, lock_for_reading};
 pub struct SourceDatabase {
     pub path: PathBuf,
     /// Whether the database was just exported, in which case it needs no checksum.
-    pub is_fresh: bool,
+    pub(crate) is_fresh: bool,
     _scratch: Option<Temporary>,
     /// The file, if it existed before. It stays locked.
     _file: Option<File>,

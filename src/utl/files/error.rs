@@ -48,7 +48,7 @@ impl FileError {
 }
 
 /// Formats an I/O error like Go, for the kinds whose wording is known.
-pub fn go_error_message(error: &io::Error) -> String {
+pub(crate) fn go_error_message(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "no such file or directory".to_owned(),
         io::ErrorKind::PermissionDenied => "permission denied".to_owned(),

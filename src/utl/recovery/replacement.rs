@@ -12,7 +12,7 @@ use crate::files::replace::{rename_no_replace, sync_dir, unused_backup_path};
 ///
 /// # Errors
 /// The directories cannot be renamed. The old member is never removed: the error says where it is.
-pub fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, RecoveryError> {
+pub(crate) fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, RecoveryError> {
     let member = data_dir.join("member");
     let kept = unused_backup_path(&member, "recovery")?;
     let new_member = new.join("member");

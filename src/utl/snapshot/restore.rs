@@ -17,10 +17,6 @@ use crate::log;
 use crate::snapshot::restored_id;
 use norn_files::DataDirPaths;
 
-/// A revision bump that exceeds what a cluster writes before a loss is noticed. It is safe for one
-/// restore only. [`first_revision`] is safe for any sequence of them.
-pub const BUMP_AFTER_LOSS: u64 = 1_000_000_000;
-
 /// The highest revision that a new cluster may start with. Members accept revisions up to twice
 /// this from each other, which leaves headroom for all future writes.
 const INITIAL_REVISION_MAX: i64 = Revision::MAIN_MAX / 2;
@@ -53,7 +49,7 @@ pub struct RestoreOptions<'a> {
 
 pub struct RestoredMember {
     pub id: u64,
-    pub cluster_id: u64,
+    pub(crate) cluster_id: u64,
     pub members: Vec<Member>,
 }
 
@@ -85,7 +81,7 @@ impl RestoreOptions<'_> {
     ///
     /// # Errors
     /// As for [`RestoreOptions::restore`].
-    pub fn restore_copy(
+    pub(crate) fn restore_copy(
         &self,
         from: &Database,
         source: Source,
@@ -97,8 +93,7 @@ impl RestoreOptions<'_> {
         self.restore_with(from, lineage, to)
     }
 
-    /// Like [`RestoreOptions::restore_copy`], with the whole record of the new cluster. Its cluster
-    /// ID is filled in.
+    /// Restores a copy with the whole record of the new cluster. Its cluster ID is filled in.
     ///
     /// # Errors
     /// As for [`RestoreOptions::restore`].
@@ -191,7 +186,7 @@ fn conf_state_json(members: &Members) -> String {
 ///
 /// # Errors
 /// The database is damaged.
-pub fn last_revision(database: &Database) -> Result<i64, BoltError> {
+pub(crate) fn last_revision(database: &Database) -> Result<i64, BoltError> {
     let Some(bucket) = database.reader.bucket(b"key")? else { return Ok(1) };
     let mut last = 1;
     database.reader.scan(&bucket, &[], &mut |key, _| {
@@ -205,7 +200,10 @@ pub fn last_revision(database: &Database) -> Result<i64, BoltError> {
 ///
 /// # Errors
 /// The file is not a database, or its checksum is missing or wrong. The message is etcdutl's.
-pub fn open_snapshot(path: &Path, skips_hash_check: bool) -> Result<Database, DatabaseError> {
+pub(crate) fn open_snapshot(
+    path: &Path,
+    skips_hash_check: bool,
+) -> Result<Database, DatabaseError> {
     let database = Database::from_file(path)?;
     if !skips_hash_check {
         database.verify_checksum(path)?;

@@ -12,7 +12,7 @@ use crate::bbolt::Database;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotStatus {
     /// CRC-32C of the names and the contents of all buckets.
-    pub hash: u32,
+    pub(crate) hash: u32,
     pub revision: i64,
     pub keys: usize,
     pub bytes: u64,

@@ -27,29 +27,29 @@ pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
 const JSON: &str = "application/json";
 
 /// The apiserver's address, and the administrator's certificate.
-pub struct ApiserverAccess {
+pub(crate) struct ApiserverAccess {
     address: String,
     tls: TlsConnector,
 }
 
-pub struct ApiResponse {
+pub(crate) struct ApiResponse {
     pub status: u16,
     pub body: Value,
 }
 
 impl ApiResponse {
-    pub fn is_success(&self) -> bool {
+    pub(crate) fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
     }
 
-    pub fn message(&self) -> &str {
+    pub(crate) fn message(&self) -> &str {
         self.body["message"].as_str().unwrap_or_default()
     }
 }
 
 impl ApiserverAccess {
     /// Reads a kubeconfig written by kubeadm, such as `super-admin.conf`.
-    pub fn from_kubeconfig(
+    pub(crate) fn from_kubeconfig(
         kubeconfig: &Path,
         address: String,
     ) -> Result<Arc<ApiserverAccess>, String> {
@@ -93,33 +93,33 @@ impl ApiserverAccess {
 }
 
 /// A connection to the apiserver. It reconnects when it breaks.
-pub struct ApiClient {
+pub(crate) struct ApiClient {
     access: Arc<ApiserverAccess>,
     sender: Option<SendRequest<Full<Bytes>>>,
 }
 
 impl ApiClient {
-    pub fn new(access: &Arc<ApiserverAccess>) -> ApiClient {
+    pub(crate) fn new(access: &Arc<ApiserverAccess>) -> ApiClient {
         ApiClient { access: Arc::clone(access), sender: None }
     }
 
-    pub async fn get(&mut self, path: &str) -> Result<ApiResponse, String> {
+    pub(crate) async fn get(&mut self, path: &str) -> Result<ApiResponse, String> {
         self.call(Method::GET, path, JSON, &Value::Null).await
     }
 
-    pub async fn post(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
+    pub(crate) async fn post(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
         self.call(Method::POST, path, JSON, body).await
     }
 
-    pub async fn put(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
+    pub(crate) async fn put(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
         self.call(Method::PUT, path, JSON, body).await
     }
 
-    pub async fn patch(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
+    pub(crate) async fn patch(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
         self.call(Method::PATCH, path, MERGE_PATCH, body).await
     }
 
-    pub async fn delete(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
+    pub(crate) async fn delete(&mut self, path: &str, body: &Value) -> Result<ApiResponse, String> {
         self.call(Method::DELETE, path, JSON, body).await
     }
 

@@ -10,14 +10,14 @@ use crate::control_plane::machines::{self, address};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub struct Kubeadm {
+pub(crate) struct Kubeadm {
     program: PathBuf,
     /// Directory for all files of kubeadm.
     dir: PathBuf,
 }
 
 impl Kubeadm {
-    pub fn prepare(programs: &Path, dir: &Path) -> Kubeadm {
+    pub(crate) fn prepare(programs: &Path, dir: &Path) -> Kubeadm {
         let kubeadm = Kubeadm { program: programs.join("kubeadm"), dir: dir.to_owned() };
         let version = kubeadm.run(1, &["version", "-o", "short"]);
         for machine in 1..=machines::COUNT {
@@ -30,21 +30,21 @@ impl Kubeadm {
         kubeadm
     }
 
-    pub fn pki(&self, file: &str) -> String {
+    pub(crate) fn pki(&self, file: &str) -> String {
         self.dir.join("pki").join(file).display().to_string()
     }
 
-    pub fn kubeconfig(&self, name: &str) -> PathBuf {
+    pub(crate) fn kubeconfig(&self, name: &str) -> PathBuf {
         self.dir.join("conf").join(name)
     }
 
     /// Arguments of etcd, as its static pod on this machine has them.
-    pub fn store_args(&self, machine: usize) -> Vec<String> {
+    pub(crate) fn store_args(&self, machine: usize) -> Vec<String> {
         self.manifest_args(machine, &["etcd", "local"], "etcd")
     }
 
     /// Arguments of `kube-apiserver`, `kube-controller-manager` or `kube-scheduler`.
-    pub fn component_args(&self, component: &str) -> Vec<String> {
+    pub(crate) fn component_args(&self, component: &str) -> Vec<String> {
         let phase = component.trim_start_matches("kube-");
         self.manifest_args(1, &["control-plane", phase], component)
     }

@@ -40,7 +40,7 @@ pub(crate) const QUOTA_BYTES: u64 = 128 << 20;
 pub(crate) const COMPONENTS: [&str; 4] =
     ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
-pub struct ControlPlane {
+pub(crate) struct ControlPlane {
     pub kubectl: PathBuf,
     pub store: StoreCluster,
     pub access: Arc<ApiserverAccess>,
@@ -51,7 +51,7 @@ pub struct ControlPlane {
 }
 
 impl ControlPlane {
-    pub fn prepare(options: Options) -> ControlPlane {
+    pub(crate) fn prepare(options: Options) -> ControlPlane {
         machines::create_network();
         let dir = tempfile::Builder::new().prefix("norn-test-").tempdir().expect("a directory");
         let logs = dir.path().join("logs");
@@ -96,7 +96,7 @@ impl ControlPlane {
     }
 
     /// The first member and the apiserver start together, as kubelet starts static pods.
-    pub async fn start(&mut self) -> Result<(), String> {
+    pub(crate) async fn start(&mut self) -> Result<(), String> {
         self.store.init();
         self.apiserver.start();
         self.wait_ready().await?;
@@ -116,7 +116,7 @@ impl ControlPlane {
     }
 
     /// Restarts the apiserver with the addresses of all members. Its caches are lost.
-    pub async fn restart_apiserver(&mut self) -> Result<(), String> {
+    pub(crate) async fn restart_apiserver(&mut self) -> Result<(), String> {
         self.apiserver.set_flag("etcd-servers", &store::endpoints());
         self.apiserver.kill();
         self.apiserver.start();
@@ -124,7 +124,7 @@ impl ControlPlane {
     }
 
     /// Waits until a field of an object, given as a JSON pointer, has a value.
-    pub async fn wait_field(
+    pub(crate) async fn wait_field(
         &mut self,
         path: &str,
         pointer: &str,
@@ -141,7 +141,7 @@ impl ControlPlane {
 
     /// Restarts the apiserver and the controllers if they have exited. Controllers exit when they
     /// lose their lease.
-    pub fn restart_exited(&mut self) {
+    pub(crate) fn restart_exited(&mut self) {
         self.apiserver.restart_if_exited();
         for controller in &mut self.controllers {
             controller.restart_if_exited();
@@ -149,7 +149,7 @@ impl ControlPlane {
     }
 
     /// Starts the programs that have a manifest on their machine, and stops the others.
-    pub fn run_static_pods(&mut self, has_manifest: impl Fn(usize, &str) -> bool) {
+    pub(crate) fn run_static_pods(&mut self, has_manifest: impl Fn(usize, &str) -> bool) {
         for controller in &mut self.controllers {
             // Each start would wait 15 s for the lease of the previous process.
             controller.set_flag("leader-elect", "false");
@@ -166,12 +166,12 @@ impl ControlPlane {
         }
     }
 
-    pub fn path(&self, file: &str) -> PathBuf {
+    pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.dir.path().join(file)
     }
 
     /// Last lines of all logs.
-    pub fn log_tails(&self) -> String {
+    pub(crate) fn log_tails(&self) -> String {
         let programs = self.store.members.iter().chain([&self.apiserver]).chain(&self.controllers);
         let tails: Vec<String> =
             programs.map(|program| format!("--- {}\n{}", program.name, program.tail())).collect();

@@ -15,7 +15,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Lines of a log that an error shows.
 const TAIL_LINES: usize = 12;
 
-pub struct Program {
+pub(crate) struct Program {
     pub name: String,
     pub machine: usize,
     pub binary: PathBuf,
@@ -27,7 +27,7 @@ pub struct Program {
 }
 
 impl Program {
-    pub fn new(
+    pub(crate) fn new(
         name: &str,
         machine: usize,
         binary: &Path,
@@ -46,13 +46,13 @@ impl Program {
     }
 
     /// Sets the value of a flag, which may be there already.
-    pub fn set_flag(&mut self, flag: &str, value: &str) {
+    pub(crate) fn set_flag(&mut self, flag: &str, value: &str) {
         let start = format!("--{flag}=");
         self.arguments.retain(|argument| !argument.starts_with(&start));
         self.arguments.push(format!("{start}{value}"));
     }
 
-    pub fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         let log = File::options().create(true).append(true).open(&self.log).expect("a log");
         let child = machines::command(self.machine, &self.binary)
             .args(&self.arguments)
@@ -63,17 +63,17 @@ impl Program {
         self.child = Some(child.unwrap_or_else(|e| panic!("{}: {e}", self.name)));
     }
 
-    pub fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         let child = self.child.as_ref().expect("the program runs");
         let pid = Pid::from_raw(child.id().cast_signed()).expect("a process id");
         kill_process(pid, signal).unwrap_or_else(|e| panic!("{}: {e}", self.name));
     }
 
-    pub fn is_started(&self) -> bool {
+    pub(crate) fn is_started(&self) -> bool {
         self.child.is_some()
     }
 
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.earlier_cpu = self.cpu();
         self.signal(Signal::KILL);
         let child = self.child.as_mut().expect("the program runs");
@@ -84,7 +84,7 @@ impl Program {
 
     /// Restarts the program if it has exited by itself, as the kubelet does. Controllers exit when
     /// they lose their lease.
-    pub fn restart_if_exited(&mut self) {
+    pub(crate) fn restart_if_exited(&mut self) {
         let ended = self.child.as_mut().is_some_and(|child| !matches!(child.try_wait(), Ok(None)));
         if ended {
             println!("  {} had exited, and is restarted", self.name);
@@ -93,7 +93,7 @@ impl Program {
     }
 
     /// CPU time of all processes of this program so far.
-    pub fn cpu(&self) -> Duration {
+    pub(crate) fn cpu(&self) -> Duration {
         let Some(child) = &self.child else { return self.earlier_cpu };
         let stat =
             std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap_or_default();
@@ -106,7 +106,7 @@ impl Program {
             + Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
     }
 
-    pub fn tail(&self) -> String {
+    pub(crate) fn tail(&self) -> String {
         let text = std::fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let lines: Vec<&str> = text.lines().rev().take(TAIL_LINES).collect();

@@ -22,12 +22,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Programs under test: those of Norn or of etcd.
-pub struct Programs {
+pub(crate) struct Programs {
     pub server: PathBuf,
     pub ctl: PathBuf,
 }
 
-pub struct StoreCluster {
+pub(crate) struct StoreCluster {
     /// Whether the server has limits on keys, which etcd lacks.
     pub has_key_limit: bool,
     programs: Programs,
@@ -52,7 +52,7 @@ pub(crate) fn endpoints() -> String {
 }
 
 impl StoreCluster {
-    pub fn new(
+    pub(crate) fn new(
         programs: Programs,
         kubeadm: &Kubeadm,
         dir: &Path,
@@ -85,7 +85,7 @@ impl StoreCluster {
         StoreCluster { programs, dir: dir.to_owned(), credentials, members, has_key_limit }
     }
 
-    pub fn data_dir(&self, machine: usize) -> PathBuf {
+    pub(crate) fn data_dir(&self, machine: usize) -> PathBuf {
         self.dir.join("data").join(format!("cp{machine}"))
     }
 
@@ -94,13 +94,13 @@ impl StoreCluster {
     }
 
     /// Starts the first member, as `kubeadm init` does.
-    pub fn init(&mut self) {
+    pub(crate) fn init(&mut self) {
         self.member(1).start();
     }
 
     /// Adds a member as a learner, starts it on an empty directory, and promotes it once it has
     /// caught up.
-    pub fn join(&mut self, machine: usize) {
+    pub(crate) fn join(&mut self, machine: usize) {
         let others: Vec<usize> = (1..=machines::COUNT)
             .filter(|other| *other != machine && self.members[other - 1].is_started())
             .collect();
@@ -150,13 +150,13 @@ impl StoreCluster {
     }
 
     /// Kills a member, and deletes its data.
-    pub fn lose(&mut self, machine: usize) {
+    pub(crate) fn lose(&mut self, machine: usize) {
         self.member(machine).kill();
         std::fs::remove_dir_all(self.data_dir(machine)).expect("data of a member that ran");
     }
 
     /// Replaces a machine that lost its disk: removes its member, and adds a new one.
-    pub fn replace(&mut self, machine: usize) {
+    pub(crate) fn replace(&mut self, machine: usize) {
         self.lose(machine);
 
         let other = client_url(machine % machines::COUNT + 1);
@@ -166,7 +166,7 @@ impl StoreCluster {
     }
 
     /// Number of the machine whose member is the leader.
-    pub fn leader(&self) -> usize {
+    pub(crate) fn leader(&self) -> usize {
         let start = Instant::now();
         loop {
             let found = (1..=machines::COUNT).find(|machine| {
@@ -184,18 +184,18 @@ impl StoreCluster {
         }
     }
 
-    pub fn ctl(&self, args: &[&str]) -> Output {
+    pub(crate) fn ctl(&self, args: &[&str]) -> Output {
         self.ctl_at(&endpoints(), args)
     }
 
-    pub fn ctl_at(&self, endpoints: &str, args: &[&str]) -> Output {
+    pub(crate) fn ctl_at(&self, endpoints: &str, args: &[&str]) -> Output {
         let mut command = Command::new(&self.programs.ctl);
         command.arg(format!("--endpoints={endpoints}")).args(&self.credentials).args(args);
         run(&mut command, CTL_TIMEOUT)
     }
 
     /// Total CPU time of all members so far.
-    pub fn cpu(&self) -> Duration {
+    pub(crate) fn cpu(&self) -> Duration {
         self.members.iter().map(Program::cpu).sum()
     }
 }

@@ -48,10 +48,10 @@ impl Pipe {
 pub(super) struct World {
     pub now: Duration,
     pub random: u64,
-    pub ports: Vec<Port>,
+    pub(crate) ports: Vec<Port>,
     /// Every connection that was accepted, and the number of attempts.
-    pub pipes: Vec<Pipe>,
-    pub dials: usize,
+    pub(crate) pipes: Vec<Pipe>,
+    pub(crate) dials: usize,
     timers: BTreeMap<Duration, Vec<Waker>>,
     spawned: Vec<BoxFuture<()>>,
 }

@@ -34,7 +34,7 @@ pub const OBJECT_BYTES_MAX: usize = 512 << 20;
 const EXPANSION_MAX: usize = 255;
 
 /// The checksum of an object, by which other objects refer to it.
-pub type Digest = [u8; 32];
+pub(crate) type Digest = [u8; 32];
 
 /// Wraps a payload. `nonce` must be random, and is only used with a key.
 ///

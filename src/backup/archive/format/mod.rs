@@ -12,8 +12,9 @@ mod segment;
 
 pub(crate) use auth::{AuthRow, AuthState, AuthVersion};
 pub use defect::Defect;
+pub(crate) use envelope::Digest;
 pub(crate) use envelope::digest_of;
-pub use envelope::{Digest, NONCE_BYTES, OBJECT_BYTES_MAX, open, seal};
+pub use envelope::{NONCE_BYTES, OBJECT_BYTES_MAX, open, seal};
 pub use key::{InvalidKey, Key};
 pub use manifest::Manifest;
 pub use name::{Name, SnapshotId};

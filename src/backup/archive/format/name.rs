@@ -67,7 +67,7 @@ impl Name {
     }
 
     /// The number of the object's timeline.
-    pub fn timeline(self) -> u32 {
+    pub(crate) fn timeline(self) -> u32 {
         let (Name::Segment(timeline, _)
         | Name::Manifest(timeline, _)
         | Name::Chunk(timeline, ..)

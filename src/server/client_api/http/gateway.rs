@@ -36,7 +36,7 @@ use crate::routes::table::GATEWAY;
 /// Number of stream requests buffered for the call before reading the body pauses.
 const REQUEST_BUFFER: usize = 4;
 /// Factor by which JSON may be larger than the message: base64 and field names take space.
-pub const JSON_SIZE_FACTOR: usize = 2;
+pub(crate) const JSON_SIZE_FACTOR: usize = 2;
 const FORM: &str = "application/x-www-form-urlencoded";
 const METADATA_PREFIX: &str = "grpc-metadata-";
 const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
@@ -119,9 +119,7 @@ where
     let needs_previews = framing == Framing::Chunks;
     let caller = grpc::InProcessCaller { remote, certificate, accepts_parts: true, needs_previews };
 
-    match grpc::call_from(core, route_index, caller, messages, &headers, deadline, needs_leader)
-        .await
-    {
+    match grpc::call(core, route_index, caller, messages, &headers, deadline, needs_leader).await {
         Ok(Reply::Message(message)) => {
             unary_response(JsonResponses::from_message(message, descriptors.response, client)).await
         }
@@ -173,7 +171,7 @@ fn overridden_method(head: &http::request::Parts) -> Option<Method> {
 /// `Grpc-Metadata-`.
 pub struct GatewayMetadata {
     pub headers: HeaderMap,
-    pub deadline: Option<Duration>,
+    pub(crate) deadline: Option<Duration>,
 }
 
 /// Why a client's headers are rejected. The messages are for the client.
@@ -281,7 +279,7 @@ async fn stream_response(mut responses: JsonResponses, framing: Framing) -> Resp
 }
 
 /// The responses of a call as newline-delimited JSON. A long line takes several parts.
-pub struct JsonLines {
+pub(crate) struct JsonLines {
     /// The first chunk, which was converted before the HTTP response started.
     first: Option<Bytes>,
     rest: Pin<Box<dyn Stream<Item = BodyPart>>>,

@@ -26,8 +26,8 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
 pub struct MethodTypes {
     pub request: MessageDescriptor,
     pub response: MessageDescriptor,
-    pub is_client_streaming: bool,
-    pub is_server_streaming: bool,
+    pub(crate) is_client_streaming: bool,
+    pub(crate) is_server_streaming: bool,
 }
 
 impl MethodTypes {

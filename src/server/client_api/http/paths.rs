@@ -8,7 +8,7 @@ pub use norn_go::urls::percent_decode;
 use crate::connections::reply::{Body, PLAIN, page};
 
 /// The path of a request, with the old prefix `/v3beta/` replaced.
-pub fn without_v3beta(path: &str) -> String {
+pub(crate) fn without_v3beta(path: &str) -> String {
     match path.strip_prefix("/v3beta/") {
         Some(rest) => format!("/v3/{rest}"),
         None => path.to_owned(),
@@ -101,7 +101,7 @@ fn html_escaped(text: &str) -> String {
 }
 
 /// All values of a name in a query.
-pub fn query_values(query: &str, name: &str) -> Vec<String> {
+pub(crate) fn query_values(query: &str, name: &str) -> Vec<String> {
     let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     // Go drops pairs that it cannot decode, and pairs with a semicolon.
     let pairs = pairs.filter(|(key, value)| !key.contains(';') && !value.contains(';'));

@@ -31,11 +31,11 @@ pub enum Body {
 
 impl Body {
     /// Creates a body whose parts are produced on demand.
-    pub fn from_stream(parts: impl Stream<Item = BodyPart> + 'static) -> Body {
+    pub(crate) fn from_stream(parts: impl Stream<Item = BodyPart> + 'static) -> Body {
         Body::Pulled(Box::pin(parts))
     }
 
-    pub fn empty() -> Body {
+    pub(crate) fn empty() -> Body {
         Body::Full(None)
     }
 
@@ -44,7 +44,7 @@ impl Body {
     }
 
     /// Returns the next part. `None`: there are no more.
-    pub fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
+    pub(crate) fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
         match self {
             Body::Full(bytes) => Poll::Ready(bytes.take().map(BodyPart::Raw)),
             Body::Stream(parts) => parts.poll_recv(cx),

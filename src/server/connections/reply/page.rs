@@ -6,7 +6,11 @@ use http::Response;
 use super::Body;
 
 /// Makes a page with a status, a content type and a body.
-pub fn page(status: u16, content_type: &'static str, body: impl Into<Bytes>) -> Response<Body> {
+pub(crate) fn page(
+    status: u16,
+    content_type: &'static str,
+    body: impl Into<Bytes>,
+) -> Response<Body> {
     let mut response = Response::new(Body::text(body));
     *response.status_mut() =
         http::StatusCode::from_u16(status).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
@@ -15,5 +19,5 @@ pub fn page(status: u16, content_type: &'static str, body: impl Into<Bytes>) -> 
     response
 }
 
-pub const PLAIN: &str = "text/plain; charset=utf-8";
-pub const JSON: &str = "application/json";
+pub(crate) const PLAIN: &str = "text/plain; charset=utf-8";
+pub(crate) const JSON: &str = "application/json";

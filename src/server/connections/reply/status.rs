@@ -26,21 +26,21 @@ impl From<ErrorStatus> for Status {
 }
 
 impl Status {
-    pub const OK: Status = Status { code: 0, message: String::new() };
+    pub(crate) const OK: Status = Status { code: 0, message: String::new() };
 
     pub fn new(code: Code, message: impl Into<String>) -> Status {
         Status { code: code as u8, message: message.into() }
     }
 
     /// Reads the status from the trailers of a response. `None`: there is none.
-    pub fn from_trailers(trailers: &HeaderMap) -> Option<Status> {
+    pub(crate) fn from_trailers(trailers: &HeaderMap) -> Option<Status> {
         let code = trailers.get("grpc-status")?.to_str().ok()?.parse().ok()?;
         let message =
             trailers.get("grpc-message").map(|message| percent_decoded(message.as_bytes()));
         Some(Status { code, message: message.unwrap_or_default() })
     }
 
-    pub fn trailers(&self) -> HeaderMap {
+    pub(crate) fn trailers(&self) -> HeaderMap {
         let mut trailers = HeaderMap::with_capacity(2);
         trailers.insert("grpc-status", HeaderValue::from(u16::from(self.code)));
         if !self.message.is_empty()

@@ -16,7 +16,7 @@ use super::reads::{LocalReads, ReadResponder, ReceivedCall};
 use super::shared_node::SharedNode;
 use crate::admission::account::Account;
 use crate::admission::budget::Use;
-use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive_metered};
+use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive};
 use crate::connections::http2_link::{self, charge_unary, execute_command, send_unary};
 use crate::connections::http2_stream::{header_fields, status_headers};
 use crate::connections::mailbox::{BatchSender, Mailbox};
@@ -52,16 +52,7 @@ impl ArrivingAccounts {
 
 /// Executes the node thread's commands until that thread ends, which closes all connections. `node`
 /// allows serving reads on this thread.
-pub async fn run_io_thread(
-    commands: Arc<Mailbox<(ConnectionId, ConnectionCommand)>>,
-    events: Arc<Mailbox<(ConnectionId, ConnectionEvent)>>,
-    node: Option<Arc<SharedNode>>,
-) {
-    run_metered(commands, events, node, ArrivingAccounts::default()).await;
-}
-
-/// Like [`run_io_thread`], within the memory budget.
-pub(super) async fn run_metered(
+pub(super) async fn run_io_thread(
     commands: Arc<Mailbox<(ConnectionId, ConnectionCommand)>>,
     events: Arc<Mailbox<(ConnectionId, ConnectionEvent)>>,
     node: Option<Arc<SharedNode>>,
@@ -98,8 +89,7 @@ pub(super) async fn run_metered(
                         // previous thread keeps delivering its readiness events.
                         let _ = wire.register_here();
                         let outcome =
-                            drive_metered(&*hosted, &mut wire, began, hosted.account.as_ref())
-                                .await;
+                            drive(&*hosted, &mut wire, began, hosted.account.as_ref()).await;
                         connections.borrow_mut().remove(&id);
                         hosted.finish(outcome, wire);
                     });

@@ -36,14 +36,17 @@ impl SharedNode {
     }
 
     /// Reads the node from its own thread. That is the only writer, so this never waits.
-    pub fn read<T>(&self, read: impl FnOnce(&Node<Reader>) -> T) -> T {
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Node<Reader>) -> T) -> T {
         read(&self.node.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Reads the node from another thread, whose other tasks keep running during a turn. If a turn
     /// has panicked, the state may be inconsistent: this then never resolves, and the process
     /// exits.
-    pub async fn read_between_turns<T>(&self, mut read: impl FnMut(&Node<Reader>) -> T) -> T {
+    pub(crate) async fn read_between_turns<T>(
+        &self,
+        mut read: impl FnMut(&Node<Reader>) -> T,
+    ) -> T {
         for _ in 0..WAITS_MAX {
             let mut turn_ended = pin!(self.turn_ended.notified());
             // From here on, the end of a turn cannot be missed.
@@ -64,17 +67,17 @@ impl SharedNode {
     }
 
     /// Locks the node for its next turn, waiting until no other thread reads it.
-    pub fn lock_for_turn(&self) -> RwLockWriteGuard<'_, Node<Reader>> {
+    pub(crate) fn lock_for_turn(&self) -> RwLockWriteGuard<'_, Node<Reader>> {
         self.node.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Wakes all tasks that wait for the end of a turn.
-    pub fn notify_turn_end(&self) {
+    pub(crate) fn notify_turn_end(&self) {
         self.turn_ended.notify_waiters();
     }
 
     /// Resolves at the end of the next turn.
-    pub fn next_turn_end(&self) -> impl Future<Output = ()> + '_ {
+    pub(crate) fn next_turn_end(&self) -> impl Future<Output = ()> + '_ {
         self.turn_ended.notified()
     }
 }

@@ -137,11 +137,6 @@ impl Acceptor {
     ///
     /// # Errors
     /// A file is missing or invalid.
-    pub fn from_options(options: &Options, serves: ListenerKind) -> Result<Acceptor, SetupError> {
-        Acceptor::with_verification(options, serves, Verification::Compatible)
-    }
-
-    /// Like [`from_options`](Self::from_options), with a choice of verifiers.
     pub(crate) fn with_verification(
         options: &Options,
         serves: ListenerKind,
@@ -194,7 +189,7 @@ impl Acceptor {
     }
 
     /// Runs the handshake with a client. `None`: it failed, and the log has the reason.
-    pub async fn accept(
+    pub(crate) async fn accept(
         &self,
         stream: Stream,
         log: &Log,

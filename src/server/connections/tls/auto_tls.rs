@@ -23,7 +23,7 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 ///
 /// # Errors
 /// The certificate cannot be generated.
-pub fn ensure_certificate(
+pub(crate) fn ensure_certificate(
     options: &Options,
     dir: &Path,
     urls: &[String],

@@ -82,7 +82,7 @@ impl MaybeTlsStream {
     ///
     /// # Errors
     /// The system cannot register another event source.
-    pub fn register_here(&mut self) -> io::Result<()> {
+    pub(crate) fn register_here(&mut self) -> io::Result<()> {
         match self {
             Either::One(stream) => stream.register_here(),
             Either::Other(stream) => stream.tls.get_mut().0.register_here(),

@@ -20,12 +20,12 @@ thread_local! {
 }
 
 /// Makes the current thread pause from now on wherever it calls [`if_due`].
-pub fn enable() {
+pub(crate) fn enable() {
     RUNS_SINCE.set(Some(Instant::now()));
 }
 
 /// Pauses if this thread has called [`enable`] and has used up its time slice.
-pub fn if_due() {
+pub(crate) fn if_due() {
     let Some(since) = RUNS_SINCE.get() else { return };
     if since.elapsed() >= TIME_SLICE {
         sleep(PAUSE);

@@ -40,11 +40,11 @@ pub struct DiskMetrics {
     snapshot_write: Histogram,
     /// Databases received from another member: the time of their syncs, and of each transfer as a
     /// whole.
-    pub received_sync: Histogram,
-    pub received: Histogram,
+    pub(crate) received_sync: Histogram,
+    pub(crate) received: Histogram,
     pub defragment: Histogram,
     /// Snapshots sent to clients: the time from the request to the last byte.
-    pub export: Histogram,
+    pub(crate) export: Histogram,
     pub(crate) repair: RepairMetrics,
 }
 
@@ -69,7 +69,7 @@ impl Default for DiskMetrics {
 }
 
 impl DiskMetrics {
-    pub fn record_write(&self, took: Duration, bytes: usize, file: &str) {
+    pub(crate) fn record_write(&self, took: Duration, bytes: usize, file: &str) {
         match FileKind::from_name(file) {
             FileKind::Log => {
                 self.log_write.observe(took);
@@ -82,7 +82,7 @@ impl DiskMetrics {
 
     /// Returns and resets the slowest WAL sync if it took longer than `longest`, so that each is
     /// reported once.
-    pub fn take_slow_sync(&self, longest: Duration) -> Option<Duration> {
+    pub(crate) fn take_slow_sync(&self, longest: Duration) -> Option<Duration> {
         let slowest = Duration::from_nanos(self.slowest_sync_ns.load(Ordering::Relaxed));
         if slowest <= longest {
             return None;
@@ -92,7 +92,7 @@ impl DiskMetrics {
         Some(slowest)
     }
 
-    pub fn record_sync(&self, took: Duration, file: &str) {
+    pub(crate) fn record_sync(&self, took: Duration, file: &str) {
         match FileKind::from_name(file) {
             FileKind::Log => {
                 let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);

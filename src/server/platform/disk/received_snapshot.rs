@@ -25,11 +25,11 @@ const SYNC_BYTES: u64 = 4 << 20;
 const WRITEBACK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
-pub struct SnapshotReceiver(ReceivedFile<RealFile>);
+pub(crate) struct SnapshotReceiver(ReceivedFile<RealFile>);
 
 impl SnapshotReceiver {
     /// The first write creates the temporary file. `name` is relative to the data directory.
-    pub fn create(data_dir: &Path, name: &FileName) -> io::Result<SnapshotReceiver> {
+    pub(crate) fn create(data_dir: &Path, name: &FileName) -> io::Result<SnapshotReceiver> {
         Ok(SnapshotReceiver::new(data_dir.join(name.as_str()), false, 0))
     }
 
@@ -63,12 +63,12 @@ impl SnapshotReceiver {
     }
 
     /// Appends data. It may wait for an earlier write, and return its error.
-    pub async fn write(&mut self, data: &[u8]) -> io::Result<()> {
+    pub(crate) async fn write(&mut self, data: &[u8]) -> io::Result<()> {
         self.0.write(data).await
     }
 
     /// Syncs the rest, and gives the file its final name.
-    pub async fn finish(self) -> Result<(), Box<dyn std::error::Error>> {
+    pub(crate) async fn finish(self) -> Result<(), Box<dyn std::error::Error>> {
         Ok(self.0.finish().await?)
     }
 }

@@ -1,6 +1,6 @@
 //! A stub for builds without CPU profiles: simulated ones, and those without the `pprof` feature.
 
-pub struct Sampling;
+pub(crate) struct Sampling;
 
 #[derive(Debug, thiserror::Error)]
 #[error("this program was built without CPU profiles")]

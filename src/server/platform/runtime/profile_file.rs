@@ -6,28 +6,28 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use prost::Message as _;
 
 /// Name and unit of a value that each sample has.
-pub type SampleType = (&'static str, &'static str);
+pub(crate) type SampleType = (&'static str, &'static str);
 
 /// A function on a stack. One code location can have several: the function itself, and those it was
 /// inlined into.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Frame {
+pub(crate) struct Frame {
     pub name: String,
-    pub system_name: String,
+    pub(crate) system_name: String,
     pub file: String,
     pub line: i64,
 }
 
 impl Frame {
     /// A frame for something other than a function, such as a thread.
-    pub fn named(name: impl Into<String>) -> Frame {
+    pub(crate) fn named(name: impl Into<String>) -> Frame {
         let name = name.into();
         Frame { system_name: name.clone(), name, file: String::new(), line: 0 }
     }
 }
 
 /// A profile to which samples are added.
-pub struct ProfileFile {
+pub(crate) struct ProfileFile {
     profile: Profile,
     strings: StringTable,
     function_ids: BTreeMap<(i64, i64), u64>,
@@ -35,7 +35,7 @@ pub struct ProfileFile {
 }
 
 impl ProfileFile {
-    pub fn new(kinds: &[SampleType]) -> ProfileFile {
+    pub(crate) fn new(kinds: &[SampleType]) -> ProfileFile {
         let mut strings = StringTable::default();
         let mut value_type = |(kind, unit): &SampleType| ValueType {
             kind: strings.intern(kind),
@@ -59,7 +59,8 @@ impl ProfileFile {
 
     /// Sets the times of a profile that began at `began` and ends now. `period` is the time between
     /// two samples, in the unit of the last kind of value.
-    pub fn set_timing(&mut self, began: SystemTime, period: i64) {
+    #[allow(dead_code, reason = "a build without the profiler has no CPU profile")]
+    pub(crate) fn set_timing(&mut self, began: SystemTime, period: i64) {
         let nanos =
             |length: std::time::Duration| i64::try_from(length.as_nanos()).unwrap_or(i64::MAX);
         self.profile.time_nanos = nanos(began.duration_since(UNIX_EPOCH).unwrap_or_default());
@@ -69,7 +70,7 @@ impl ProfileFile {
 
     /// Adds a stack, innermost location first, with one value per sample type. `thread` is the name
     /// of its thread.
-    pub fn sample(&mut self, stack: &[Vec<Frame>], values: Vec<i64>, thread: Option<&str>) {
+    pub(crate) fn sample(&mut self, stack: &[Vec<Frame>], values: Vec<i64>, thread: Option<&str>) {
         let locations = stack.iter().map(|frames| self.location(frames)).collect();
         let label = thread.map(|name| Label {
             key: self.strings.intern("thread"),
@@ -83,7 +84,7 @@ impl ProfileFile {
         });
     }
 
-    pub fn encode(mut self) -> Vec<u8> {
+    pub(crate) fn encode(mut self) -> Vec<u8> {
         self.profile.strings = self.strings.texts;
         self.profile.encode_to_vec()
     }

@@ -33,7 +33,7 @@ pub mod time {
 
     /// A hook where the simulator delays messages between threads.
     #[inline(always)]
-    pub async fn between_threads() {}
+    pub(crate) async fn between_threads() {}
 }
 
 pub mod task {
@@ -47,7 +47,9 @@ pub mod task {
     ///
     /// The task is boxed, because the runtime's own code would otherwise be compiled again for each
     /// type of task, which would be a tenth of this crate.
-    pub fn spawn_local<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    pub(crate) fn spawn_local<T: 'static>(
+        task: impl Future<Output = T> + 'static,
+    ) -> JoinHandle<T> {
         tokio::task::spawn_local(SupervisedTask::new(Box::pin(task)))
     }
 }
@@ -56,7 +58,7 @@ pub(crate) use crate::platform::os::{HAS_PROCFS, memory_limit};
 
 pub mod disk {
     pub(crate) use crate::platform::disk::disable_prefetch;
-    pub use crate::platform::disk::received_snapshot::SnapshotReceiver;
+    pub(crate) use crate::platform::disk::received_snapshot::SnapshotReceiver;
     pub(crate) use crate::platform::disk::received_snapshot::{
         close_replaced, create_segment_dir, extend_checksum, remove_segments, sync_segment_dir,
     };
@@ -67,27 +69,27 @@ pub mod disk {
     pub(crate) use norn_files::lock::misplaced_wal;
 
     /// The flight recorder needs no copy of real files.
-    pub const MIRROR: Option<norn_flight::MirrorFn> = None;
+    pub(crate) const MIRROR: Option<norn_flight::MirrorFn> = None;
 }
 
 pub mod signal {
     use tokio::signal::unix::{Signal, SignalKind, signal};
 
     /// The two signals that ask the process to shut down.
-    pub struct ShutdownSignals {
+    pub(crate) struct ShutdownSignals {
         terminate: Signal,
         interrupt: Signal,
     }
 
     impl ShutdownSignals {
         /// Catches the signals. From now on they no longer end the process by themselves.
-        pub fn catch() -> std::io::Result<ShutdownSignals> {
+        pub(crate) fn catch() -> std::io::Result<ShutdownSignals> {
             let terminate = signal(SignalKind::terminate())?;
             Ok(ShutdownSignals { terminate, interrupt: signal(SignalKind::interrupt())? })
         }
 
         /// Waits for the next signal. Returns its number and its name.
-        pub async fn next(&mut self) -> (i32, &'static str) {
+        pub(crate) async fn next(&mut self) -> (i32, &'static str) {
             tokio::select! {
                 _ = self.terminate.recv() => (SignalKind::terminate().as_raw_value(), "terminated"),
                 _ = self.interrupt.recv() => (SignalKind::interrupt().as_raw_value(), "interrupt"),
@@ -100,7 +102,7 @@ pub mod signal {
 ///
 /// # Errors
 /// The runtime cannot be created, or the program or one of its tasks or threads has panicked.
-pub fn block_on<F: Future>(program: F) -> std::io::Result<F::Output> {
+pub(crate) fn block_on<F: Future>(program: F) -> std::io::Result<F::Output> {
     let runtime = load::runtime(&load::ThreadLoad::current())?;
     let supervisor = Arc::new(Supervisor::default());
 
@@ -126,7 +128,7 @@ pub fn seed() -> u64 {
 }
 
 /// Cryptographically secure random bytes.
-pub fn secure_random() -> [u8; 16] {
+pub(crate) fn secure_random() -> [u8; 16] {
     rand::random()
 }
 
@@ -145,7 +147,9 @@ pub(crate) fn poll_in_background(
 }
 
 /// Runs a long computation on a blocking thread.
-pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     // Two at a time, because this thread and the one that writes the log need cores, too.
     static AT_ONCE: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
     let _permit = AT_ONCE.acquire().await.expect("the semaphore is never closed");
@@ -158,7 +162,9 @@ const HELPERS_MAX: usize = 4;
 
 /// Runs a task on a small shared pool of helper threads. They yield the CPU often, because the node
 /// thread and the WAL thread may need their cores. Dropping the future cancels the task.
-pub async fn run_on_helper<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+pub(crate) async fn run_on_helper<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
     static HELPERS: OnceLock<Option<Runtime>> = OnceLock::new();
     let helpers = HELPERS.get_or_init(|| {
         // This thread and the one that writes the log need cores, too.
@@ -223,26 +229,26 @@ pub fn stderr() -> std::io::Stderr {
 }
 
 /// A hook where the simulator shrinks the node's size limits. It does nothing on real machines.
-pub fn adjust_config(config: Config) -> Config {
+pub(crate) fn adjust_config(config: Config) -> Config {
     config
 }
 
 /// Hooks through which the simulator observes the node: its inputs, its outputs, and its state
 /// after each turn.
 #[inline(always)]
-pub fn observe_turn_inputs(_: &[NodeInput]) {}
+pub(crate) fn observe_turn_inputs(_: &[NodeInput]) {}
 
 #[inline(always)]
 pub(crate) fn observe_host_event(_: &HostEvent<'_>) {}
 
 /// The hash that this member compares with its peers'. A simulation can falsify it.
 #[inline(always)]
-pub fn reported_hash(hash: u32) -> u32 {
+pub(crate) fn reported_hash(hash: u32) -> u32 {
     hash
 }
 
 #[inline(always)]
-pub fn observe_messages(_: &[Message]) {}
+pub(crate) fn observe_messages(_: &[Message]) {}
 
 #[inline(always)]
-pub fn observe_turn<R: norn_node::Reader>(_: &Node<R>) {}
+pub(crate) fn observe_turn<R: norn_node::Reader>(_: &Node<R>) {}

@@ -154,7 +154,7 @@ pub fn now() -> Duration {
 }
 
 /// The machine of the current task. `None`: the task belongs to the simulation itself.
-pub fn current_host() -> Option<Host> {
+pub(crate) fn current_host() -> Option<Host> {
     let node = madsim::plugin::node();
     with_world(|world| world.processes.get(&node).copied())
 }
@@ -173,11 +173,6 @@ pub fn begin(env: Box<dyn Environment>) {
 /// Ends the world and returns its [`Environment`].
 pub fn end() -> Option<Box<dyn Environment>> {
     WORLD.take().map(|world| world.fate)
-}
-
-/// Calls a function with the world's [`Environment`].
-pub fn with_environment<T>(act: impl FnOnce(&mut dyn Environment) -> T) -> T {
-    with_world(|world| act(world.fate.as_mut()))
 }
 
 /// Adds a machine. Its address is [`net::address`].
@@ -349,7 +344,7 @@ pub fn reset_connections(a: Host, b: Host) {
 ///
 /// # Errors
 /// Always: this build does not run on real machines.
-pub fn block_on<F: Future>(_: F) -> std::io::Result<F::Output> {
+pub(crate) fn block_on<F: Future>(_: F) -> std::io::Result<F::Output> {
     Err(std::io::Error::other("built for the simulation (--cfg madsim): norn-sim runs this"))
 }
 
@@ -359,11 +354,11 @@ pub fn seed() -> u64 {
 }
 
 /// Random bytes for secrets. They are predictable from the simulation's seed.
-pub fn secure_random() -> [u8; 16] {
+pub(crate) fn secure_random() -> [u8; 16] {
     (u128::from(seed()) << 64 | u128::from(seed())).to_be_bytes()
 }
 
-pub async fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) async fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
@@ -381,7 +376,7 @@ pub(crate) fn poll_in_background(
     Ok(())
 }
 
-pub async fn run_on_helper<T>(work: impl Future<Output = T>) -> T {
+pub(crate) async fn run_on_helper<T>(work: impl Future<Output = T>) -> T {
     work.await
 }
 
@@ -419,11 +414,11 @@ impl std::io::Write for HostLog {
     }
 }
 
-pub fn adjust_config(config: Config) -> Config {
+pub(crate) fn adjust_config(config: Config) -> Config {
     with_world(|world| world.fate.adjust_config(config))
 }
 
-pub fn observe_turn_inputs(inputs: &[NodeInput]) {
+pub(crate) fn observe_turn_inputs(inputs: &[NodeInput]) {
     if let Some(host) = current_host() {
         with_world(|world| world.fate.on_inputs(host, inputs));
     }
@@ -439,17 +434,17 @@ pub(crate) fn observe_host_event(event: &HostEvent<'_>) {
 }
 
 /// The hash that this member compares with its peers'.
-pub fn reported_hash(hash: u32) -> u32 {
+pub(crate) fn reported_hash(hash: u32) -> u32 {
     current_host().map_or(hash, |host| with_world(|world| world.fate.reported_hash(host, hash)))
 }
 
-pub fn observe_messages(messages: &[Message]) {
+pub(crate) fn observe_messages(messages: &[Message]) {
     if let Some(host) = current_host() {
         with_world(|world| world.fate.on_messages(host, messages));
     }
 }
 
-pub fn observe_turn(node: &Node<disk::Reader>) {
+pub(crate) fn observe_turn(node: &Node<disk::Reader>) {
     if let Some(host) = current_host() {
         with_world(|world| world.fate.on_turn(host, node));
     }

@@ -24,7 +24,7 @@ const DIRECT_WRITE_BYTES_MIN: Knob<usize> = Knob::new(8 << 10, 16..=100);
 const IO_SLICES_MAX: usize = 24;
 
 /// A stream that may support corking (`MSG_MORE`). Most types do not, and send everything at once.
-pub trait CorkableStream: AsyncRead + AsyncWrite + Unpin {
+pub(crate) trait CorkableStream: AsyncRead + AsyncWrite + Unpin {
     /// Writes, but lets the kernel hold back a TCP segment that is not full. The next write or
     /// [`push`](Self::push) completes it.
     fn poll_write_more(
@@ -185,14 +185,14 @@ impl<S: CorkableStream> BufferedStream<S> {
 /// writes, after the connection has been polled. This reduces the time of a call from 10.0 to 4.7
 /// us.
 #[derive(Debug)]
-pub struct WriteBuffer<S>(Rc<RefCell<BufferedStream<S>>>);
+pub(crate) struct WriteBuffer<S>(Rc<RefCell<BufferedStream<S>>>);
 
 /// The half that writes out what a [`WriteBuffer`] holds.
 #[derive(Debug)]
-pub struct Flusher<S>(Rc<RefCell<BufferedStream<S>>>);
+pub(crate) struct Flusher<S>(Rc<RefCell<BufferedStream<S>>>);
 
 impl<S: CorkableStream> WriteBuffer<S> {
-    pub fn new(stream: S) -> (WriteBuffer<S>, Flusher<S>) {
+    pub(crate) fn new(stream: S) -> (WriteBuffer<S>, Flusher<S>) {
         let output = Rc::new(RefCell::new(BufferedStream {
             stream,
             peeked: Vec::new(),
@@ -207,7 +207,7 @@ impl<S: CorkableStream> WriteBuffer<S> {
 
 impl<S: CorkableStream> WriteBuffer<S> {
     /// Whether the stream begins with these bytes. They can still be read afterwards.
-    pub async fn begins_with(&mut self, bytes: &[u8]) -> std::io::Result<bool> {
+    pub(crate) async fn begins_with(&mut self, bytes: &[u8]) -> std::io::Result<bool> {
         let mut slice = vec![0; bytes.len()];
         let mut peeked = Vec::new();
 
@@ -230,14 +230,14 @@ impl<S: CorkableStream> Flusher<S> {
     ///
     /// # Panics
     /// The [`WriteBuffer`] still exists, or has unwritten bytes.
-    pub fn into_parts(self) -> (S, Vec<u8>) {
+    pub(crate) fn into_parts(self) -> (S, Vec<u8>) {
         let output = Rc::into_inner(self.0).expect("the other half is gone").into_inner();
         assert!(output.buffer.is_empty(), "{} bytes are not written", output.buffer.len());
         (output.stream, output.peeked)
     }
 
     /// Runs a connection, and flushes its writes whenever it waits.
-    pub async fn run_with_flush<F: Future>(&self, connection: F) -> F::Output {
+    pub(crate) async fn run_with_flush<F: Future>(&self, connection: F) -> F::Output {
         let mut connection = pin!(connection);
         let output = poll_fn(|cx| {
             let polled = connection.as_mut().poll(cx);

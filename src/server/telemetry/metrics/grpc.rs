@@ -14,12 +14,12 @@ const VERSIONS_MAX: usize = 64;
 const VERSION_BYTES_MAX: usize = 64;
 
 /// Header field with the version of the client's library.
-pub const CLIENT_API_VERSION: &str = "client-api-version";
+pub(crate) const CLIENT_API_VERSION: &str = "client-api-version";
 
 /// A call that has been counted as started.
 #[derive(Clone, Copy, Debug)]
-pub struct StartedCall {
-    pub route: usize,
+pub(crate) struct StartedCall {
+    pub(crate) route: usize,
     /// When the call started, if its duration is measured.
     at: Option<Instant>,
 }
@@ -33,8 +33,8 @@ struct MethodCounters {
 }
 
 /// Call counts of one method.
-pub struct CallCounts {
-    pub labels: Labels,
+pub(crate) struct CallCounts {
+    pub(crate) labels: Labels,
     pub started: u64,
     pub ok: u64,
     pub failed: u64,
@@ -42,14 +42,14 @@ pub struct CallCounts {
 
 /// Stream failures, which are counted separately from the call's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum StreamFailure {
+pub(crate) enum StreamFailure {
     WatchReceive,
     LeaseReceive,
     LeaseSend,
 }
 
 #[derive(Debug)]
-pub struct GrpcMetrics {
+pub(crate) struct GrpcMetrics {
     routes: Vec<MethodCounters>,
     /// Durations by method. `None` unless `--metrics` is `extensive`.
     handling: Option<Vec<Histogram>>,
@@ -61,7 +61,7 @@ pub struct GrpcMetrics {
 }
 
 impl GrpcMetrics {
-    pub fn new(is_extensive: bool) -> GrpcMetrics {
+    pub(crate) fn new(is_extensive: bool) -> GrpcMetrics {
         let count = route_labels().len();
         let bounds = vec![0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
         let histograms = || (0..count).map(|_| Histogram::new(bounds.clone())).collect();
@@ -75,13 +75,13 @@ impl GrpcMetrics {
         }
     }
 
-    pub fn record_started(&mut self, route: usize) -> StartedCall {
+    pub(crate) fn record_started(&mut self, route: usize) -> StartedCall {
         self.routes[route].started += 1;
         StartedCall { route, at: self.handling.is_some().then(Instant::now) }
     }
 
     /// Counts a call by the version of its client.
-    pub fn record_client_version(&mut self, is_stream: bool, version: &str) {
+    pub(crate) fn record_client_version(&mut self, is_stream: bool, version: &str) {
         let kind = if is_stream { "stream" } else { "unary" };
         let found = self.clients.iter_mut().find(|((known_kind, known_version), _)| {
             *known_kind == kind && known_version == version
@@ -97,7 +97,7 @@ impl GrpcMetrics {
         *self.clients.entry((kind, version.to_owned())).or_default() += 1;
     }
 
-    pub fn record_handled(&mut self, call: StartedCall, code: u8) {
+    pub(crate) fn record_handled(&mut self, call: StartedCall, code: u8) {
         let code = usize::from(code).min(CODES.len() - 1);
         self.routes[call.route].handled[code] += 1;
         if let (Some(handling), Some(at)) = (&self.handling, call.at) {
@@ -106,7 +106,7 @@ impl GrpcMetrics {
     }
 
     /// Records a unary call that was served on an I/O thread.
-    pub fn record_served_read(&mut self, route: usize, call: &ServedRead) {
+    pub(crate) fn record_served_read(&mut self, route: usize, call: &ServedRead) {
         let started = StartedCall { route, at: self.handling.is_some().then_some(call.asked_at) };
         self.routes[route].started += 1;
 
@@ -124,22 +124,22 @@ impl GrpcMetrics {
         }
     }
 
-    pub fn record_received(&mut self, route: usize, bytes: usize) {
+    pub(crate) fn record_received(&mut self, route: usize, bytes: usize) {
         self.routes[route].received += 1;
         self.received_bytes += bytes as u64;
     }
 
-    pub fn record_sent(&mut self, route: usize, bytes: usize) {
+    pub(crate) fn record_sent(&mut self, route: usize, bytes: usize) {
         self.routes[route].sent += 1;
         self.sent_bytes += bytes as u64;
     }
 
-    pub fn stream_failed(&mut self, failure: StreamFailure) {
+    pub(crate) fn stream_failed(&mut self, failure: StreamFailure) {
         *self.stream_failures.entry(failure).or_default() += 1;
     }
 
     /// Returns the counts of all methods that have been called.
-    pub fn call_counts(&self) -> impl Iterator<Item = CallCounts> {
+    pub(crate) fn call_counts(&self) -> impl Iterator<Item = CallCounts> {
         let called = route_labels().zip(&self.routes).filter(|(_, route)| route.started > 0);
         called.map(|(labels, route)| CallCounts {
             labels,

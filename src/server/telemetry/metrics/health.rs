@@ -9,7 +9,7 @@ use crate::prometheus::MetricsPage;
 type CheckResults = (bool, [u64; 2]);
 
 #[derive(Debug, Default)]
-pub struct HealthMetrics {
+pub(crate) struct HealthMetrics {
     successes: Cell<u64>,
     failures: Cell<u64>,
     /// Results by kind of probe and name of the check.
@@ -18,13 +18,13 @@ pub struct HealthMetrics {
 
 impl HealthMetrics {
     /// Records a response of `/health`.
-    pub fn record_health(&self, is_healthy: bool) {
+    pub(crate) fn record_health(&self, is_healthy: bool) {
         let count = if is_healthy { &self.successes } else { &self.failures };
         count.set(count.get() + 1);
     }
 
     /// Counts a check of `/livez` or `/readyz`.
-    pub fn record_check(&self, kind: &'static str, check: &'static str, passed: bool) {
+    pub(crate) fn record_check(&self, kind: &'static str, check: &'static str, passed: bool) {
         let mut checks = self.checks.borrow_mut();
         let (last, counts) = checks.entry((kind, check)).or_default();
         *last = passed;

@@ -68,7 +68,7 @@ impl Default for PeerMetrics {
 }
 
 #[derive(Debug, Default)]
-pub struct NetworkMetrics {
+pub(crate) struct NetworkMetrics {
     peers: RefCell<BTreeMap<u64, PeerMetrics>>,
 }
 
@@ -80,27 +80,27 @@ impl NetworkMetrics {
         }
     }
 
-    pub fn sent(&self, to: u64, bytes: usize) {
+    pub(crate) fn sent(&self, to: u64, bytes: usize) {
         self.with_peer(to, |peer| peer.sent_bytes += bytes as u64);
     }
 
-    pub fn received(&self, from: u64, bytes: usize) {
+    pub(crate) fn received(&self, from: u64, bytes: usize) {
         self.with_peer(from, |peer| peer.received_bytes += bytes as u64);
     }
 
-    pub fn send_failed(&self, to: u64) {
+    pub(crate) fn send_failed(&self, to: u64) {
         self.with_peer(to, |peer| peer.send_failures += 1);
     }
 
-    pub fn receive_failed(&self, from: u64) {
+    pub(crate) fn receive_failed(&self, from: u64) {
         self.with_peer(from, |peer| peer.receive_failures += 1);
     }
 
-    pub fn record_round_trip(&self, peer: u64, took: Duration) {
+    pub(crate) fn record_round_trip(&self, peer: u64, took: Duration) {
         self.with_peer(peer, |peer| peer.round_trip.observe(took));
     }
 
-    pub fn set_active(&self, peer: u64, is_active: bool) {
+    pub(crate) fn set_active(&self, peer: u64, is_active: bool) {
         self.with_peer(peer, |peer| {
             if peer.is_active == Some(true) && !is_active {
                 peer.disconnects += 1;
@@ -109,19 +109,19 @@ impl NetworkMetrics {
         });
     }
 
-    pub fn snapshot_send_started(&self, to: u64) {
+    pub(crate) fn snapshot_send_started(&self, to: u64) {
         self.with_peer(to, |peer| peer.snapshots_sent.in_flight += 1);
     }
 
-    pub fn snapshot_sent(&self, to: u64, took: Duration, ok: bool) {
+    pub(crate) fn snapshot_sent(&self, to: u64, took: Duration, ok: bool) {
         self.with_peer(to, |peer| peer.snapshots_sent.record_finished(took, ok));
     }
 
-    pub fn snapshot_receive_started(&self, from: u64) {
+    pub(crate) fn snapshot_receive_started(&self, from: u64) {
         self.with_peer(from, |peer| peer.snapshots_received.in_flight += 1);
     }
 
-    pub fn snapshot_received(&self, from: u64, took: Duration, ok: bool) {
+    pub(crate) fn snapshot_received(&self, from: u64, took: Duration, ok: bool) {
         self.with_peer(from, |peer| peer.snapshots_received.record_finished(took, ok));
     }
 

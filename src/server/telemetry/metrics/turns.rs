@@ -21,7 +21,7 @@ use crate::telemetry::audit::Origin;
 
 /// A request's method, etcd metric label and start time.
 #[derive(Clone)]
-pub struct RequestInfo {
+pub(crate) struct RequestInfo {
     method: Method,
     kind: Option<&'static str>,
     at: Instant,
@@ -42,7 +42,7 @@ impl std::fmt::Debug for RequestInfo {
 }
 
 impl RequestInfo {
-    pub fn new(method: Method, body: &[u8]) -> RequestInfo {
+    pub(crate) fn new(method: Method, body: &[u8]) -> RequestInfo {
         let kind = match method {
             Method::Range => Some("Range"),
             Method::Put => Some("Put"),
@@ -68,12 +68,12 @@ impl RequestInfo {
     }
 
     /// Describes a request that arrived on another thread at `at`.
-    pub fn started_at(at: Instant, method: Method, body: &Bytes) -> RequestInfo {
+    pub(crate) fn started_at(at: Instant, method: Method, body: &Bytes) -> RequestInfo {
         RequestInfo { at, ..RequestInfo::new(method, body) }.with_body(body)
     }
 
     /// Keeps the request body so that it can be logged.
-    pub fn with_body(self, body: &Bytes) -> RequestInfo {
+    pub(crate) fn with_body(self, body: &Bytes) -> RequestInfo {
         RequestInfo { body: body.clone(), ..self }
     }
 
@@ -93,20 +93,20 @@ impl RequestInfo {
         self.origin.address
     }
 
-    pub fn method(&self) -> Method {
+    pub(crate) fn method(&self) -> Method {
         self.method
     }
 
-    pub fn body(&self) -> &Bytes {
+    pub(crate) fn body(&self) -> &Bytes {
         &self.body
     }
 
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.at.elapsed()
     }
 
     /// Size of the request in bytes.
-    pub fn bytes(&self) -> i64 {
+    pub(crate) fn bytes(&self) -> i64 {
         i64::try_from(self.bytes).unwrap_or(i64::MAX)
     }
 }
@@ -150,7 +150,7 @@ fn next_field<'a>(bytes: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
 type HistogramsByKind = BTreeMap<(bool, &'static str), Histogram>;
 
 #[derive(Debug)]
-pub struct TurnMetrics {
+pub(crate) struct TurnMetrics {
     turns: Cell<u64>,
     requests: RefCell<HistogramsByKind>,
     applies: RefCell<HistogramsByKind>,
@@ -173,7 +173,7 @@ pub struct TurnMetrics {
 
 impl TurnMetrics {
     /// An apply that takes longer than `slow` per request counts as slow.
-    pub fn new(slow: Duration) -> TurnMetrics {
+    pub(crate) fn new(slow: Duration) -> TurnMetrics {
         let range_histogram = || Histogram::exponential(0.0001, 2.0, 20);
         TurnMetrics {
             turns: Cell::new(0),
@@ -197,7 +197,12 @@ impl TurnMetrics {
     }
 
     /// Records a call that completed or timed out.
-    pub fn record_completed(&self, info: RequestInfo, error: Option<&Error>, disk: &DiskMetrics) {
+    pub(crate) fn record_completed(
+        &self,
+        info: RequestInfo,
+        error: Option<&Error>,
+        disk: &DiskMetrics,
+    ) {
         let took = info.at.elapsed();
         // Malformed requests are not counted.
         let is_request = error.is_none_or(|error| error.code() != Code::InvalidArgument);
@@ -225,7 +230,7 @@ impl TurnMetrics {
     }
 
     /// Records ranges that were served on I/O threads.
-    pub fn record_io_thread_reads(&self, calls: &[ServedRead]) {
+    pub(crate) fn record_io_thread_reads(&self, calls: &[ServedRead]) {
         for call in calls {
             if let Some(took) = call.read_in {
                 self.io_thread_ranges.set(self.io_thread_ranges.get() + 1);
@@ -234,19 +239,23 @@ impl TurnMetrics {
         }
     }
 
-    pub fn io_thread_ranges(&self) -> u64 {
+    pub(crate) fn io_thread_ranges(&self) -> u64 {
         self.io_thread_ranges.get()
     }
 
     /// Records a finished request from a client or from the node itself.
-    pub fn record_request(&self, kind: &'static str, is_ok: bool, took: Duration) {
+    pub(crate) fn record_request(&self, kind: &'static str, is_ok: bool, took: Duration) {
         let mut requests = self.requests.borrow_mut();
         requests.entry((is_ok, kind)).or_insert_with(Histogram::disk).observe(took);
     }
 
     /// Records a turn that started at `began`. Returns the time per applied request, or `None` if
     /// nothing was applied.
-    pub fn record_turn<R: Reader>(&self, began: Instant, node: &Node<R>) -> Option<Duration> {
+    pub(crate) fn record_turn<R: Reader>(
+        &self,
+        began: Instant,
+        node: &Node<R>,
+    ) -> Option<Duration> {
         self.turns.set(self.turns.get() + 1);
 
         let counters = node.counters();

@@ -18,7 +18,7 @@ pub struct Flag {
     pub short: Option<char>,
     pub kind: FlagKind,
     pub default: &'static str,
-    pub about: &'static str,
+    pub(crate) about: &'static str,
 }
 
 pub const fn flag(

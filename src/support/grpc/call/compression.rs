@@ -42,7 +42,7 @@ impl Compression {
     /// # Errors
     /// The flag does not match the compression of the call, or the message is larger than
     /// `bytes_max`.
-    pub fn decompress(
+    pub(crate) fn decompress(
         self,
         flag: u8,
         message: Bytes,

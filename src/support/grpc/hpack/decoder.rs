@@ -10,7 +10,7 @@ const INTEGER_BYTES_MAX: u32 = 5;
 
 /// An HPACK decoder with its dynamic table.
 #[derive(Debug)]
-pub struct Decoder {
+pub(crate) struct Decoder {
     /// The dynamic table, newest entry first.
     table: VecDeque<Field>,
     table_bytes: usize,
@@ -33,7 +33,7 @@ impl Default for Decoder {
 
 /// The result of decoding a header block.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Fields {
+pub(crate) enum Fields {
     /// All fields, in order.
     Complete(Vec<Field>),
     /// The header list exceeds the limit. The dynamic table was still updated, so later blocks can
@@ -47,7 +47,7 @@ impl Decoder {
     /// # Errors
     /// The block is malformed. This is a connection error, because the peers' tables may now
     /// differ.
-    pub fn decode(&mut self, block: &[u8], bytes_max: usize) -> Result<Fields, Malformed> {
+    pub(crate) fn decode(&mut self, block: &[u8], bytes_max: usize) -> Result<Fields, Malformed> {
         let mut block = BlockReader(block);
         let mut fields = Vec::with_capacity(FIELDS_EXPECTED);
         let mut bytes = 0;

@@ -13,7 +13,7 @@ const INDEXED_BYTES_MAX: Knob<usize> = Knob::new(TABLE_BYTES, 40..=200);
 
 /// An HPACK encoder. It indexes only a few common fields and does not use Huffman coding.
 #[derive(Debug, Default)]
-pub struct Encoder {
+pub(crate) struct Encoder {
     /// Entries of the dynamic table, oldest first.
     indexed: Vec<TableEntry>,
     indexed_bytes: usize,
@@ -35,7 +35,7 @@ enum ClientTable {
 
 impl Encoder {
     /// Applies the client's SETTINGS_HEADER_TABLE_SIZE.
-    pub fn limit_table(&mut self, bytes_max: u32) {
+    pub(crate) fn limit_table(&mut self, bytes_max: u32) {
         if (bytes_max as usize) < TABLE_BYTES && self.table == ClientTable::Usable {
             self.table = ClientTable::DisablePending;
             self.indexed.clear();
@@ -43,7 +43,7 @@ impl Encoder {
     }
 
     /// Begins a block. Its fields follow.
-    pub fn begin(&mut self, out: &mut Vec<u8>) {
+    pub(crate) fn begin(&mut self, out: &mut Vec<u8>) {
         if self.table == ClientTable::DisablePending {
             self.table = ClientTable::Disabled;
             // RFC 7541, section 6.3: a table of 0 bytes.
@@ -52,7 +52,7 @@ impl Encoder {
     }
 
     /// Writes the `:status` pseudo-header.
-    pub fn status(out: &mut Vec<u8>, status: u16) {
+    pub(crate) fn status(out: &mut Vec<u8>, status: u16) {
         if status == 200 {
             return out.push(0x80 | static_table::STATUS_200);
         }
@@ -61,7 +61,7 @@ impl Encoder {
     }
 
     /// Writes one field. Its name is in lower case.
-    pub fn field(&mut self, out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+    pub(crate) fn field(&mut self, out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
         if self.table == ClientTable::Usable && INDEXED_NAMES.contains(&name) {
             if let Some(at) = self.indexed.iter().position(|(known_name, known_value)| {
                 **known_name == *name && **known_value == *value

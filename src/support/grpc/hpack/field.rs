@@ -42,7 +42,7 @@ pub enum Kind {
 
 impl Field {
     /// A field of the static table. The first position is 0.
-    pub fn from_static_table(at: usize) -> Option<Field> {
+    pub(crate) fn from_static_table(at: usize) -> Option<Field> {
         let (name, value) = static_table::FIELDS.get(at)?;
         Some(Field {
             text: FieldStorage::Static(at as u8),
@@ -59,7 +59,7 @@ impl Field {
     }
 
     /// Creates a field from its name followed by its value.
-    pub fn from_concatenated(text: &[u8], name_len: usize) -> Field {
+    pub(crate) fn from_concatenated(text: &[u8], name_len: usize) -> Field {
         let (name, value) = text.split_at(name_len);
         let kind = Kind::classify(name, value);
         Field { text: FieldStorage::Own { text: text.into(), name_len: name_len as u32 }, kind }
@@ -82,7 +82,7 @@ impl Field {
     }
 
     /// Size in a table or a list.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.name().len() + self.value().len() + super::FIELD_OVERHEAD_BYTES
     }
 }

@@ -67,13 +67,13 @@ const SHORT: [(u8, u8); 256] = {
 
 /// The input is not valid HPACK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Malformed;
+pub(crate) struct Malformed;
 
 /// Decodes a Huffman-coded string and appends it to `text`.
 ///
 /// # Errors
 /// The input contains EOS or invalid padding.
-pub fn decode(code: &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> {
+pub(crate) fn decode(code: &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> {
     let mut code = code.iter();
     // The bit buffer, most significant bit first, and the number of bits in it.
     let mut bits = 0_u64;

@@ -2,7 +2,7 @@
 
 /// Names and values of the static table. The first entry has index 1.
 #[rustfmt::skip]
-pub const FIELDS: [(&str, &str); 61] = [
+pub(crate) const FIELDS: [(&str, &str); 61] = [
     (":authority", ""), (":method", "GET"), (":method", "POST"), (":path", "/"), (":path", "/index.html"),
     (":scheme", "http"), (":scheme", "https"), (":status", "200"), (":status", "204"), (":status", "206"),
     (":status", "304"), (":status", "400"), (":status", "404"), (":status", "500"), ("accept-charset", ""),
@@ -19,6 +19,6 @@ pub const FIELDS: [(&str, &str); 61] = [
 ];
 
 /// Index of the status 200.
-pub const STATUS_200: u8 = 8;
+pub(crate) const STATUS_200: u8 = 8;
 /// Index of the first field with the name `:status`.
-pub const STATUS: usize = 8;
+pub(crate) const STATUS: usize = 8;

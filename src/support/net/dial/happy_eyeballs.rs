@@ -13,7 +13,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
 /// Interleaves IPv6 and IPv4 addresses, starting with the family that the resolver put first. The
 /// order within a family is kept.
-pub fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+pub(crate) fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let is_ipv4_first = addresses.first().map(SocketAddr::is_ipv4);
     let (preferred, others): (Vec<_>, Vec<_>) =
         addresses.into_iter().partition(|address| Some(address.is_ipv4()) == is_ipv4_first);

@@ -9,28 +9,28 @@ use rustix::net::sockopt;
 
 /// Parameters of `SO_KEEPALIVE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeepAlive {
+pub(crate) struct KeepAlive {
     /// Idle time before the first probe.
-    pub idle: Duration,
+    pub(crate) idle: Duration,
     /// Time from one unanswered probe to the next.
-    pub interval: Duration,
+    pub(crate) interval: Duration,
     /// Number of unanswered probes after which the connection is dropped.
-    pub probes_max: u32,
+    pub(crate) probes_max: u32,
 }
 
 impl KeepAlive {
     /// Parameters for outgoing connections: the defaults of Go's standard library.
-    pub const DIALLED: KeepAlive = KeepAlive {
+    pub(crate) const DIALLED: KeepAlive = KeepAlive {
         idle: Duration::from_secs(15),
         interval: Duration::from_secs(15),
         probes_max: 9,
     };
     /// Parameters for accepted connections: those of etcd's listeners.
-    pub const ACCEPTED: KeepAlive =
+    pub(crate) const ACCEPTED: KeepAlive =
         KeepAlive { idle: Duration::from_secs(30), ..KeepAlive::DIALLED };
 
     /// Enables keepalive on a TCP socket. Accepted connections inherit it from their listener.
-    pub fn set(self, socket: &impl AsFd) -> io::Result<()> {
+    pub(crate) fn set(self, socket: &impl AsFd) -> io::Result<()> {
         sockopt::set_tcp_keepidle(socket, self.idle)?;
         sockopt::set_tcp_keepintvl(socket, self.interval)?;
         sockopt::set_tcp_keepcnt(socket, self.probes_max)?;
@@ -39,7 +39,8 @@ impl KeepAlive {
     }
 
     /// Reads the parameters of a TCP socket. `None` if keepalive is off.
-    pub fn from_socket(socket: &impl AsFd) -> io::Result<Option<KeepAlive>> {
+    #[cfg(test)]
+    pub(crate) fn from_socket(socket: &impl AsFd) -> io::Result<Option<KeepAlive>> {
         if !sockopt::socket_keepalive(socket)? {
             return Ok(None);
         }

@@ -21,7 +21,7 @@ pub struct Certificate {
     pub dns_names: Vec<String>,
     pub ip_addresses: Vec<IpAddr>,
     /// Serial number, with the bytes as they are in the certificate.
-    pub serial: Vec<u8>,
+    pub(crate) serial: Vec<u8>,
     pub(crate) der: Vec<u8>,
     pub(crate) subject: Vec<u8>,
     pub(crate) issuer: Vec<u8>,

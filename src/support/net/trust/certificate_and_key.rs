@@ -107,15 +107,6 @@ impl ReloadingKeyPair {
             Ok(ParsedKeyPair { resolver, chain: certificates(&files[0])?.into() })
         })
     }
-
-    /// Reads the current leaf certificate. Also returns the path of its file.
-    ///
-    /// # Errors
-    /// The file cannot be read, or has no valid certificate.
-    pub fn load_leaf(&self) -> Result<(Certificate, &str), LoadError> {
-        let chain = certificates(&read_file(&self.pair.cert)?)?;
-        Ok((Certificate::parse(&chain[0]).map_err(ContentError::from)?, &self.pair.cert))
-    }
 }
 
 /// Reads the certificates of a file. There is at least one.

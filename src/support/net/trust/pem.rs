@@ -12,7 +12,7 @@ pub struct Block {
     pub label: String,
     /// Whether a legacy `Proc-Type` header marks the block as encrypted. Encrypted PKCS#8 has its
     /// own label instead.
-    pub is_encrypted: bool,
+    pub(crate) is_encrypted: bool,
     pub bytes: Vec<u8>,
 }
 

@@ -10,7 +10,7 @@ use norn_files::lock::LockError;
 
 /// Why a member cannot be exported for etcd.
 #[derive(Debug, thiserror::Error)]
-pub enum ExportError {
+pub(crate) enum ExportError {
     #[error(
         "entry {index} raises the cluster version to {version}, and is not applied yet: run the \
          member until it has caught up, then export it again"

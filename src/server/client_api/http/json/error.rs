@@ -45,7 +45,7 @@ pub enum DecodeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     pub line: usize,
-    pub column: usize,
+    pub(crate) column: usize,
 }
 
 impl fmt::Display for Position {

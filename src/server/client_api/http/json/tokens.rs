@@ -29,18 +29,18 @@ pub struct Token<'a> {
     pub at: usize,
 }
 
-pub struct Tokenizer<'a> {
+pub(crate) struct Tokenizer<'a> {
     text: &'a [u8],
     at: usize,
 }
 
 impl<'a> Tokenizer<'a> {
-    pub fn from_json(json: &'a Json) -> Tokenizer<'a> {
+    pub(crate) fn from_json(json: &'a Json) -> Tokenizer<'a> {
         Tokenizer { text: json.as_bytes(), at: 0 }
     }
 
     /// First byte of the next token.
-    pub fn peek(&mut self) -> Option<u8> {
+    pub(crate) fn peek(&mut self) -> Option<u8> {
         let is_separator = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b',');
         self.at += self.text[self.at..].iter().take_while(|byte| is_separator(byte)).count();
         self.text.get(self.at).copied()
@@ -166,7 +166,7 @@ fn parse_unicode_escape(escape: &[u8]) -> Option<u32> {
 }
 
 /// Whether this byte can continue a number or a literal.
-pub fn is_literal_byte(byte: u8) -> bool {
+pub(crate) fn is_literal_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.' | b'_')
 }
 

@@ -62,7 +62,7 @@ impl ThreadLoad {
     }
 
     /// Percentage of the time since the last call in which the thread was not parked.
-    pub fn percent(&self) -> u8 {
+    pub(crate) fn percent(&self) -> u8 {
         let now = self.now();
         let since = self.parked_since.load(Ordering::Relaxed);
         let parked_now = if since > 0 { now.saturating_sub(since) } else { 0 };
@@ -79,7 +79,7 @@ impl ThreadLoad {
     }
 
     /// Result of the last [`percent`](Self::percent).
-    pub fn last_percent(&self) -> u8 {
+    pub(crate) fn last_percent(&self) -> u8 {
         self.last_percent.load(Ordering::Relaxed)
     }
 }
@@ -99,7 +99,7 @@ pub fn runtime(load: &Arc<ThreadLoad>) -> std::io::Result<Runtime> {
 ///
 /// # Errors
 /// The thread cannot be spawned.
-pub fn start_thread<F: Future<Output = ()>>(
+pub(crate) fn start_thread<F: Future<Output = ()>>(
     name: &str,
     load: Arc<ThreadLoad>,
     program: impl FnOnce() -> F + Send + 'static,
@@ -113,6 +113,6 @@ pub fn start_thread<F: Future<Output = ()>>(
 }
 
 /// Number of threads that the process may use at the same time.
-pub fn threads_max() -> usize {
+pub(crate) fn threads_max() -> usize {
     available_parallelism().map_or(1, usize::from)
 }

@@ -11,14 +11,14 @@ use crate::platform::runtime::either::Either;
 
 /// A socket that accepts connections.
 #[derive(Debug)]
-pub enum Listener {
+pub(crate) enum Listener {
     Tcp(TcpListener),
     Unix(UnixFile),
 }
 
 /// A Unix socket with its file. The file is removed when this is dropped.
 #[derive(Debug)]
-pub struct UnixFile {
+pub(crate) struct UnixFile {
     listener: UnixListener,
     path: PathBuf,
 }
@@ -31,13 +31,13 @@ impl Drop for UnixFile {
 }
 
 impl Listener {
-    pub async fn bind(address: &str) -> io::Result<Listener> {
+    pub(crate) async fn bind(address: &str) -> io::Result<Listener> {
         Listener::bind_with_reuse(address, false).await
     }
 
     /// Binds an address. With `reuse_port`, other processes may listen on it too, and the kernel
     /// balances connections between them.
-    pub async fn bind_with_reuse(address: &str, reuse_port: bool) -> io::Result<Listener> {
+    pub(crate) async fn bind_with_reuse(address: &str, reuse_port: bool) -> io::Result<Listener> {
         norn_net::dial::listen(address, reuse_port).await.map(Listener::Tcp)
     }
 
@@ -58,14 +58,14 @@ impl Listener {
     }
 
     /// The address as logs show it.
-    pub fn address(&self) -> Option<String> {
+    pub(crate) fn address(&self) -> Option<String> {
         match self {
             Listener::Tcp(listener) => Some(listener.local_addr().ok()?.to_string()),
             Listener::Unix(file) => Some(file.path.to_string_lossy().into_owned()),
         }
     }
 
-    pub async fn accept(&self) -> io::Result<Stream> {
+    pub(crate) async fn accept(&self) -> io::Result<Stream> {
         match self {
             Listener::Tcp(listener) => {
                 listener.accept().await.map(|(stream, _)| Either::One(stream))
@@ -108,7 +108,7 @@ fn error_message(error: &io::Error) -> String {
 pub type Stream = Either<TcpStream, UnixStream>;
 
 impl Stream {
-    pub async fn connect(address: &str) -> io::Result<Stream> {
+    pub(crate) async fn connect(address: &str) -> io::Result<Stream> {
         norn_net::dial::connect(address).await.map(Either::One)
     }
 
@@ -116,7 +116,7 @@ impl Stream {
     ///
     /// # Errors
     /// The connection fails, or the peer has no address of the same family (IPv4 or IPv6).
-    pub async fn connect_from(local: IpAddr, address: &str) -> io::Result<Stream> {
+    pub(crate) async fn connect_from(local: IpAddr, address: &str) -> io::Result<Stream> {
         norn_net::dial::connect_from(local, address).await.map(Either::One)
     }
 
@@ -129,12 +129,12 @@ impl Stream {
         norn_net::dial::connect_within(local, address, timeout).await.map(Either::One)
     }
 
-    pub async fn connect_unix(path: &str) -> io::Result<Stream> {
+    pub(crate) async fn connect_unix(path: &str) -> io::Result<Stream> {
         UnixStream::connect(path).await.map(Either::Other)
     }
 
     /// Address of the other side. `None`: it is a Unix socket.
-    pub fn remote_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn remote_address(&self) -> Option<SocketAddr> {
         match self {
             Either::One(stream) => stream.peer_addr().ok().map(norn_net::dial::canonical),
             Either::Other(_) => None,
@@ -142,7 +142,7 @@ impl Stream {
     }
 
     /// Address of this side. `None`: it is a Unix socket.
-    pub fn local_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn local_address(&self) -> Option<SocketAddr> {
         match self {
             Either::One(stream) => stream.local_addr().ok().map(norn_net::dial::canonical),
             Either::Other(_) => None,
@@ -150,7 +150,7 @@ impl Stream {
     }
 
     /// Whether the client begins with a TLS handshake. The bytes stay unread.
-    pub async fn begins_with_tls(&self) -> bool {
+    pub(crate) async fn begins_with_tls(&self) -> bool {
         /// First byte of a TLS record with a handshake.
         const HANDSHAKE: u8 = 0x16;
         let mut first = [0];
@@ -172,7 +172,7 @@ impl Stream {
     ///
     /// # Errors
     /// The system cannot register another event source.
-    pub fn register_here(&mut self) -> io::Result<()> {
+    pub(crate) fn register_here(&mut self) -> io::Result<()> {
         match self {
             Either::One(stream) => {
                 let socket = stream.as_fd().try_clone_to_owned()?;
@@ -186,7 +186,7 @@ impl Stream {
         Ok(())
     }
 
-    pub fn set_nodelay(&self, is_on: bool) -> io::Result<()> {
+    pub(crate) fn set_nodelay(&self, is_on: bool) -> io::Result<()> {
         match self {
             Either::One(stream) => stream.set_nodelay(is_on),
             // Unix sockets have no delay.
@@ -205,13 +205,13 @@ impl Stream {
 }
 
 /// The host name of an address. `None`: it has none.
-pub async fn reverse_lookup(address: IpAddr) -> Option<String> {
+pub(crate) async fn reverse_lookup(address: IpAddr) -> Option<String> {
     // The system's resolver may block for a long time.
     tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address).ok()).await.ok()?
 }
 
 /// The addresses of a host name. Empty: it cannot be resolved.
-pub async fn resolve(name: &str) -> Vec<IpAddr> {
+pub(crate) async fn resolve(name: &str) -> Vec<IpAddr> {
     match tokio::net::lookup_host((name, 0)).await {
         Ok(found) => found.map(|address| address.ip().to_canonical()).collect(),
         Err(_) => Vec::new(),

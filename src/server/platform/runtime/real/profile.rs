@@ -1,5 +1,4 @@
-//! CPU profiles of this process, in the format of Go's tools
-//! ([`crate::platform::runtime::profile_file`]).
+//! CPU profiles of this process, in the format of Go's tools.
 //!
 //! During a profile, a system timer interrupts the running thread a hundred times per second of CPU
 //! time. The signal handler records the thread's stack by following frame pointers, which
@@ -19,7 +18,7 @@ const SAMPLES_HZ: i32 = 100;
 const PERIOD_NANOS: i64 = 1_000_000_000 / SAMPLES_HZ as i64;
 
 /// A running CPU profile. Dropping it stops the timer.
-pub struct Sampling {
+pub(crate) struct Sampling {
     guard: ProfilerGuard<'static>,
     began: SystemTime,
 }

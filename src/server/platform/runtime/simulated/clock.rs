@@ -31,26 +31,26 @@ impl Clock {
     }
 
     /// The first true time at which the clock shows this, if it does not jump before.
-    pub fn true_time_of(&self, shown: Duration) -> Duration {
+    pub(crate) fn true_time_of(&self, shown: Duration) -> Duration {
         let left = shown.saturating_sub(self.shown).as_nanos();
         self.from + nanos((left * MILLION).div_ceil(self.rate().max(1)))
     }
 
-    pub fn wall_at(&self, now: Duration) -> Duration {
+    pub(crate) fn wall_at(&self, now: Duration) -> Duration {
         self.wall + self.at(now)
     }
 
-    pub fn set_rate(&mut self, now: Duration, ppm: i64) {
+    pub(crate) fn set_rate(&mut self, now: Duration, ppm: i64) {
         self.shown = self.at(now);
         self.from = now;
         self.ppm = ppm;
     }
 
-    pub fn set_back(&mut self, by: Duration) {
+    pub(crate) fn set_back(&mut self, by: Duration) {
         self.wall = self.wall.saturating_sub(by);
     }
 
-    pub fn jump(&mut self, now: Duration, by: Duration) {
+    pub(crate) fn jump(&mut self, now: Duration, by: Duration) {
         self.set_rate(now, self.ppm);
         self.shown += by;
     }

@@ -27,7 +27,7 @@ pub(crate) fn disable_prefetch(reader: &Reader) {
 }
 
 /// Copies the disk of the current machine into real files, for the flight recorder.
-pub const MIRROR: Option<norn_flight::MirrorFn> = Some(|to| {
+pub(crate) const MIRROR: Option<norn_flight::MirrorFn> = Some(|to| {
     // Recordings have hard links to the last copy, so it must not be overwritten.
     if to.exists() {
         std::fs::remove_dir_all(to)?;

@@ -27,12 +27,12 @@ impl ThreadLoad {
         Arc::new(ThreadLoad { last: AtomicU8::new(0), least: seed() % 2 * SATURATED_PERCENT })
     }
 
-    pub fn percent(&self) -> u8 {
+    pub(crate) fn percent(&self) -> u8 {
         self.last.store((seed() % 101).max(self.least) as u8, Ordering::Relaxed);
         self.last_percent()
     }
 
-    pub fn last_percent(&self) -> u8 {
+    pub(crate) fn last_percent(&self) -> u8 {
         self.last.load(Ordering::Relaxed)
     }
 }
@@ -41,7 +41,7 @@ impl ThreadLoad {
 ///
 /// # Errors
 /// Never. The signature matches the real runtime's.
-pub fn start_thread<F: Future<Output = ()> + 'static>(
+pub(crate) fn start_thread<F: Future<Output = ()> + 'static>(
     _: &str,
     _: Arc<ThreadLoad>,
     program: impl FnOnce() -> F,
@@ -50,6 +50,6 @@ pub fn start_thread<F: Future<Output = ()> + 'static>(
     Ok(())
 }
 
-pub fn threads_max() -> usize {
+pub(crate) fn threads_max() -> usize {
     3
 }

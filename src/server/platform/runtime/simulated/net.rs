@@ -190,7 +190,7 @@ impl Net {
 
 /// A port that accepts connections.
 #[derive(Debug)]
-pub struct Listener {
+pub(crate) struct Listener {
     address: SocketAddr,
     node: NodeId,
 }
@@ -198,7 +198,7 @@ pub struct Listener {
 impl Listener {
     /// # Errors
     /// The port is taken.
-    pub async fn bind(target: &str) -> io::Result<Listener> {
+    pub(crate) async fn bind(target: &str) -> io::Result<Listener> {
         Listener::bind_with_reuse(target, false).await
     }
 
@@ -206,7 +206,7 @@ impl Listener {
     ///
     /// # Errors
     /// The port is taken.
-    pub async fn bind_with_reuse(target: &str, _: bool) -> io::Result<Listener> {
+    pub(crate) async fn bind_with_reuse(target: &str, _: bool) -> io::Result<Listener> {
         let wanted: SocketAddr = target
             .parse()
             .map_err(|_| io::Error::new(ErrorKind::InvalidInput, "not an address"))?;
@@ -232,13 +232,13 @@ impl Listener {
         Err(io::Error::other(format!("listen unix {path}: not in the simulation")))
     }
 
-    pub fn address(&self) -> Option<String> {
+    pub(crate) fn address(&self) -> Option<String> {
         Some(self.address.to_string())
     }
 
     /// # Errors
     /// The process has ended.
-    pub async fn accept(&self) -> io::Result<Stream> {
+    pub(crate) async fn accept(&self) -> io::Result<Stream> {
         poll_fn(|cx| {
             with_world(|world| {
                 let listening = world.net.listening.get_mut(&self.address);
@@ -286,7 +286,8 @@ impl Stream {
     }
 
     /// Does nothing, because all simulated threads are one.
-    pub fn register_here(&mut self) -> io::Result<()> {
+    #[expect(clippy::needless_pass_by_ref_mut, reason = "the real stream has this signature")]
+    pub(crate) fn register_here(&mut self) -> io::Result<()> {
         Ok(())
     }
 
@@ -330,7 +331,7 @@ impl Stream {
     ///
     /// # Errors
     /// The address has no listener.
-    pub async fn connect_from(_: IpAddr, target: &str) -> io::Result<Stream> {
+    pub(crate) async fn connect_from(_: IpAddr, target: &str) -> io::Result<Stream> {
         Stream::connect(target).await
     }
 
@@ -348,17 +349,17 @@ impl Stream {
 
     /// # Errors
     /// Always, because simulated machines have no Unix sockets.
-    pub async fn connect_unix(_: &str) -> io::Result<Stream> {
+    pub(crate) async fn connect_unix(_: &str) -> io::Result<Stream> {
         Err(ErrorKind::Unsupported.into())
     }
 
     /// The address of the other machine. Ports of simulated connections have no numbers.
-    pub fn remote_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn remote_address(&self) -> Option<SocketAddr> {
         self.direction(|direction| direction.to)
     }
 
     /// The address of this machine, without a port.
-    pub fn local_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn local_address(&self) -> Option<SocketAddr> {
         self.direction(|direction| direction.from)
     }
 
@@ -371,7 +372,7 @@ impl Stream {
     }
 
     /// No simulated port takes both TLS and plain text.
-    pub async fn begins_with_tls(&self) -> bool {
+    pub(crate) async fn begins_with_tls(&self) -> bool {
         false
     }
 
@@ -379,7 +380,7 @@ impl Stream {
         false
     }
 
-    pub fn set_nodelay(&self, _: bool) -> io::Result<()> {
+    pub(crate) fn set_nodelay(&self, _: bool) -> io::Result<()> {
         Ok(())
     }
 
@@ -561,10 +562,10 @@ impl AsyncWrite for Stream {
 impl crate::platform::runtime::write_buffer::CorkableStream for Stream {}
 
 /// `None`: simulated names have no reverse records.
-pub async fn reverse_lookup(_: IpAddr) -> Option<String> {
+pub(crate) async fn reverse_lookup(_: IpAddr) -> Option<String> {
     None
 }
 
-pub async fn resolve(_: &str) -> Vec<IpAddr> {
+pub(crate) async fn resolve(_: &str) -> Vec<IpAddr> {
     Vec::new()
 }

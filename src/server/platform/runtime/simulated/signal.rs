@@ -20,7 +20,7 @@ impl PendingSignal {
 pub struct ShutdownSignals(PendingSignal);
 
 impl ShutdownSignals {
-    pub fn catch() -> std::io::Result<ShutdownSignals> {
+    pub(crate) fn catch() -> std::io::Result<ShutdownSignals> {
         let host = super::current_host();
         Ok(ShutdownSignals(super::with_world(|world| {
             host.map_or_else(PendingSignal::default, |host| {

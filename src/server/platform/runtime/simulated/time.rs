@@ -24,7 +24,7 @@ pub fn unix() -> Duration {
 const BETWEEN_THREADS_US: u64 = 200;
 
 /// Delays messages between two threads, so that those of several threads arrive in any order.
-pub async fn between_threads() {
+pub(crate) async fn between_threads() {
     sleep(Duration::from_micros(super::seed() % BETWEEN_THREADS_US)).await;
 }
 
@@ -41,7 +41,7 @@ impl Instant {
         Instant::now() - *self
     }
 
-    pub fn checked_add(&self, by: Duration) -> Option<Instant> {
+    pub(crate) fn checked_add(&self, by: Duration) -> Option<Instant> {
         self.0.checked_add(by).map(Instant)
     }
 }
@@ -134,7 +134,7 @@ pub fn sleep(duration: Duration) -> Sleep {
 }
 
 impl Sleep {
-    pub fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
+    pub(crate) fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
         self.deadline = deadline;
     }
 }
