@@ -26,13 +26,13 @@ jobs:
       - run: .ci/runner/as-root .ci/run
 
   deployments:
-    name: Helm chart, images, compose files and systemd units
+    name: images, compose files and systemd units
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
-      - run: .ci/runner/as-root .ci/run helm-full hosts
+      - run: .ci/runner/as-root .ci/run hosts
 
   userlands:
     name: the packages in other userlands
@@ -53,13 +53,13 @@ jobs:
       - run: .ci/runner/as-root .ci/run arm64
 
   timing:
-    name: latency and outages
+    name: latency
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
-      - run: .ci/runner/as-root .ci/run latency faults-full
+      - run: .ci/runner/as-root .ci/run latency
 
   old-etcd:
     name: older releases of etcd

@@ -53,14 +53,14 @@ jobs:
           name: current-seeds
           path: sim/seeds.txt
 
-  builds:
-    name: flight recorder and published crates
+  long-steps:
+    name: long fault schedules, the flight recorder and all procedures of the Helm chart
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
-      - run: .ci/runner/as-root .ci/run flight crates
+      - run: .ci/runner/as-root .ci/run faults-full flight helm-full
 
   fuzz:
     runs-on: ubuntu-24.04

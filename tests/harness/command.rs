@@ -73,70 +73,50 @@ fn drain(pipe: Option<impl Read + Send + 'static>) -> thread::JoinHandle<String>
 }
 
 /// The server under test: the value of `NORN_TEST_SERVER`, or `nornd` of the same build as these
-/// tests. If cargo is available, it is built first, so that it is never outdated.
+/// tests.
 pub fn server_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| match std::env::var_os("NORN_TEST_SERVER") {
         Some(path) => PathBuf::from(path),
-        None => build_binary("nornd"),
+        None => find_program("nornd"),
     })
 }
 
 /// `nornctl` of the same build.
 pub fn nornctl_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| build_binary("nornctl"))
+    PATH.get_or_init(|| find_program("nornctl"))
 }
 
 /// `nornutl` of the same build.
 pub fn nornutl_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| build_binary("nornutl"))
+    PATH.get_or_init(|| find_program("nornutl"))
 }
 
 /// `nornbackup` of the same build.
 pub fn nornbackup_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| build_binary("nornbackup"))
+    PATH.get_or_init(|| find_program("nornbackup"))
 }
 
 /// `nornbench` of the same build.
 pub fn nornbench_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| build_binary("nornbench"))
+    PATH.get_or_init(|| find_program("nornbench"))
 }
 
 /// `norn-sim` of the same build.
 pub fn norn_sim_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| build_binary("norn-sim"))
+    PATH.get_or_init(|| find_program("norn-sim"))
 }
 
-fn build_binary(name: &str) -> PathBuf {
-    let profile_dir = profile_dir();
-    if let Some(cargo) = std::env::var_os("CARGO")
-        && let Some(target_dir) = profile_dir.parent()
-    {
-        // The whole workspace and its tests are named so that cargo selects the same features as
-        // for them, and reuses the built crates.
-        let mut build = Command::new(cargo);
-        build.args(["build", "--quiet", "--workspace", "--bin", name, "--test", "it"]);
-        build.arg("--manifest-path").arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml"));
-        build.arg("--target-dir").arg(target_dir);
-        if profile_dir.ends_with("release") {
-            build.arg("--release");
-        }
+/// Cargo builds the programs of other packages only if it is asked to test those too.
+fn find_program(name: &str) -> PathBuf {
+    let program = profile_dir().join(name);
 
-        let status = build.status().expect("cargo runs");
-        assert!(status.success(), "cargo could not build {name}");
-    }
-
-    let program = profile_dir.join(name);
-    assert!(
-        program.exists(),
-        "{} is missing, and there is no cargo to build it",
-        program.display()
-    );
+    assert!(program.exists(), "{} is missing: run `cargo test --workspace`", program.display());
     program
 }
 

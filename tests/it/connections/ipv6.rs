@@ -49,7 +49,7 @@ fn is_in_own_network() -> bool {
     let name = std::thread::current().name().unwrap().to_owned();
     let mut test = unshare();
     test.arg(std::env::current_exe().unwrap()).args(["--exact", &name]);
-    let output = run(test.env(IN_NAMESPACE, "1").env_remove("CARGO"), 5 * TIMEOUT);
+    let output = run(test.env(IN_NAMESPACE, "1"), 5 * TIMEOUT);
     assert!(output.stdout.contains("ok. 1 passed"), "{}{}", output.stdout, output.stderr);
     false
 }

@@ -20,7 +20,7 @@ struct CrateSource {
 }
 
 const SOURCES: &[CrateSource] = &[
-    CrateSource { root: "src/server", excluded: &[], state: "" },
+    CrateSource { root: "src/server", excluded: &["tests"], state: "" },
     CrateSource { root: "src/node", excluded: &["tests"], state: "" },
     CrateSource {
         root: "src/membership",
@@ -29,9 +29,9 @@ const SOURCES: &[CrateSource] = &[
     },
     CrateSource { root: "src/files", excluded: &[], state: "" },
     CrateSource { root: "src/support/command", excluded: &[], state: "" },
-    CrateSource { root: "src/ctl", excluded: &[], state: "" },
+    CrateSource { root: "src/ctl", excluded: &["tests"], state: "" },
     CrateSource { root: "src/bench", excluded: &[], state: "" },
-    CrateSource { root: "src/utl", excluded: &[], state: "" },
+    CrateSource { root: "src/utl", excluded: &["tests"], state: "" },
     CrateSource { root: "src/backup/archive", excluded: &["tests"], state: "" },
     CrateSource { root: "src/backup", excluded: &["archive", "tests"], state: "" },
     CrateSource { root: "src/testing", excluded: &[], state: "" },
