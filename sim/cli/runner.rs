@@ -166,24 +166,3 @@ fn summarize(report: &Report) -> CaseResult {
     let invariant = report.failure.as_ref().map(|failure| failure.invariant.to_owned());
     CaseResult { exit, stats, tally: report.tally.clone(), invariant, text }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn recording_file_round_trips() {
-        let recording = run_core(&Case { seed: 3, ..Case::default() }, true).1.unwrap();
-        let name = format!("norn-sim-test-{}.recording", std::process::id());
-        let file = std::env::temp_dir().join(name);
-        recording.write(&file).unwrap();
-        let read = Recording::read(&file).unwrap();
-        assert_eq!((read.hash, &read.records), (recording.hash, &recording.records));
-        let whole = std::fs::read(&file).unwrap();
-        for bytes in [&whole[..whole.len() - 1], &[whole.as_slice(), &[0]].concat()] {
-            std::fs::write(&file, bytes).unwrap();
-            assert!(Recording::read(&file).is_err());
-        }
-        std::fs::remove_file(&file).unwrap();
-    }
-}

@@ -7,7 +7,7 @@ pub(crate) mod fault_log;
 pub(crate) mod history;
 pub(crate) mod page;
 pub mod record;
-pub(crate) mod recording;
+pub mod recording;
 pub(crate) mod report;
 pub mod tally;
 pub(crate) mod trace;

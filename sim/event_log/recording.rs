@@ -23,7 +23,7 @@ pub struct Recording {
     pub clients: usize,
     pub watchers: usize,
     pub options: String,
-    pub(crate) hash: u64,
+    pub hash: u64,
     pub failure: Option<RecordedFailure>,
     pub records: Vec<TraceRecord>,
 }
@@ -74,7 +74,7 @@ impl Recording {
 
     /// # Errors
     /// The file cannot be read, or is not a recording.
-    pub(crate) fn read(file: &Path) -> Result<Recording, String> {
+    pub fn read(file: &Path) -> Result<Recording, String> {
         let describe = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
         let mut from = BufReader::new(File::open(file).map_err(|e| describe(&e))?);
         let recording =

@@ -1,7 +1,7 @@
 //! Plan of a run, which the seed decides before it starts: members, clients, faults, and the parts
 //! that are left out.
 
-pub(crate) mod action;
+pub mod action;
 pub mod case;
 pub(crate) mod description;
 pub(crate) mod disruption;

@@ -4,6 +4,9 @@
 #[path = "it/failures.rs"]
 mod failures;
 #[cfg(not(madsim))]
+#[path = "it/playground.rs"]
+mod playground;
+
 #[path = "it/restore.rs"]
 mod restore;
 

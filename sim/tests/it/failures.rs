@@ -7,6 +7,7 @@ use std::process::{Command, Output};
 use norn_sim::cli::failure_file::SavedFailure;
 use norn_sim::cli::runner;
 use norn_sim::event_log::record::EventKind;
+use norn_sim::event_log::recording::Recording;
 use norn_sim::event_log::tally::EventCounts;
 use norn_sim::run_plan::case::Case;
 use norn_sim::run_plan::fault::FaultKind;
@@ -174,4 +175,21 @@ fn every_fault_and_every_message_occurs() {
         tally.add(&runner::run_core(&case, false).0.tally);
     }
     assert_eq!(tally.missing(false), [] as [&str; 0]);
+}
+
+#[test]
+fn recording_file_round_trips() {
+    let recording =
+        norn_sim::cli::runner::run_core(&Case { seed: 3, ..Case::default() }, true).1.unwrap();
+    let name = format!("norn-sim-test-{}.recording", std::process::id());
+    let file = std::env::temp_dir().join(name);
+    recording.write(&file).unwrap();
+    let read = Recording::read(&file).unwrap();
+    assert_eq!((read.hash, &read.records), (recording.hash, &recording.records));
+    let whole = std::fs::read(&file).unwrap();
+    for bytes in [&whole[..whole.len() - 1], &[whole.as_slice(), &[0]].concat()] {
+        std::fs::write(&file, bytes).unwrap();
+        assert!(Recording::read(&file).is_err());
+    }
+    std::fs::remove_file(&file).unwrap();
 }
