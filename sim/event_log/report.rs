@@ -134,7 +134,7 @@ const STATS_PREFIX: &str = "stats";
 
 impl Stats {
     /// Formats the statistics as a line for another `norn-sim` process.
-    pub(crate) fn to_line(&self) -> String {
+    pub(crate) fn to_line(self) -> String {
         let Stats {
             hash,
             simulated_us,

@@ -126,9 +126,11 @@ mod tests {
     #[test]
     fn restorable_backup_is_ready_only_while_it_keeps_up() {
         let is_ready = |confirmed_seconds: u64| {
-            let mut status = FollowerStatus::default();
-            status.is_restorable = true;
-            status.confirmed = Timestamp(confirmed_seconds * 1000);
+            let status = FollowerStatus {
+                is_restorable: true,
+                confirmed: Timestamp(confirmed_seconds * 1000),
+                ..FollowerStatus::default()
+            };
 
             readiness(status, Duration::from_secs(1000), Duration::from_secs(10)).0.is_success()
         };

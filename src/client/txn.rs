@@ -233,10 +233,6 @@ impl From<pb::TxnResponse> for TxnResponse {
             })
         });
         let responses = responses.collect();
-        TxnResponse {
-            succeeded: reply.succeeded,
-            revision: revision_of(reply.header),
-            responses: responses,
-        }
+        TxnResponse { succeeded: reply.succeeded, revision: revision_of(reply.header), responses }
     }
 }

@@ -125,8 +125,8 @@ impl Member {
 
     /// The member, as advice refers to it.
     pub fn describe(&self) -> norn_membership::Member {
-        let mut described = norn_membership::Member::default();
-        described.id = self.id;
+        let mut described =
+            norn_membership::Member { id: self.id, ..norn_membership::Member::default() };
         described.name.clone_from(&self.name);
         described.peer_urls.clone_from(&self.peer_urls);
         described.has_run = !self.client_urls.is_empty();

@@ -58,7 +58,7 @@ pub(crate) fn main(options: &Options) -> ExitCode {
 fn run_driver(options: &Options) -> ExitCode {
     let this_program = std::env::current_exe().expect("this program");
     let client = options.client.as_ref().unwrap_or(&this_program);
-    let mut cluster = Cluster::start_with(3, &ServerSetup::with_binary(&options.server.path()));
+    let mut cluster = Cluster::start_with(3, &ServerSetup::with_binary(options.server.path()));
     let endpoints = cluster.urls().join(",");
 
     let mut command = Command::new(client);

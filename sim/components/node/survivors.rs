@@ -117,9 +117,8 @@ impl Disaster {
     fn check_new_cluster(&self, own: usize, copy: &Data, is_forced: bool) {
         let last = copy.position.expect("every survivor reports it");
 
-        let mut source = Source::default();
-        source.cluster = Some(copy.cluster);
-        source.member = Some(copy.member);
+        let mut source =
+            Source { cluster: Some(copy.cluster), member: Some(copy.member), ..Source::default() };
         source.members.clone_from(&copy.members);
         source.position = copy.position;
         source.revision = last.index.cast_signed();
@@ -168,12 +167,13 @@ impl Disaster {
 }
 
 fn member(id: u64) -> Member {
-    let mut member = Member::default();
-    member.id = id;
-    member.name = format!("n{id}");
-    member.peer_urls = vec![format!("http://n{id}:2380")];
-    member.has_run = true;
-    member
+    Member {
+        id,
+        name: format!("n{id}"),
+        peer_urls: vec![format!("http://n{id}:2380")],
+        has_run: true,
+        ..Member::default()
+    }
 }
 
 /// What a member without a leader reports. Each committed entry counts as a revision.
@@ -181,14 +181,15 @@ fn report(id: u64, log: &DurableLog, members: &[Member]) -> Data {
     let (term, index) = log.last();
     let awaited = members.iter().filter(|member| !member.has_run);
 
-    let mut data = Data::default();
-    data.cluster = CLUSTER;
-    data.member = id;
-    data.is_used = true;
-    data.term = log.state.term.0;
-    data.position = Some(Position::new(term.0, index.0));
-    data.revision = log.state.commit.0.cast_signed();
-    data.members = members.to_vec();
-    data.awaited = awaited.map(|member| member.id).collect();
-    data
+    Data {
+        cluster: CLUSTER,
+        member: id,
+        is_used: true,
+        term: log.state.term.0,
+        position: Some(Position::new(term.0, index.0)),
+        revision: log.state.commit.0.cast_signed(),
+        members: members.to_vec(),
+        awaited: awaited.map(|member| member.id).collect(),
+        ..Data::default()
+    }
 }

@@ -20,13 +20,15 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(args: &Arguments) -> CommandResult {
-    let mut options = FollowOptions::default();
-    options.retention = args.duration("retention")?;
-    options.interval = args.duration("interval")?;
-    options.snapshot_interval = args.duration("snapshot-interval")?;
-    options.hash_interval = args.duration("hash-interval")?;
-    options.heartbeat_interval = HEARTBEAT_INTERVAL;
-    options.starts_with_snapshot = args.line.bool("new-snapshot");
+    let options = FollowOptions {
+        retention: args.duration("retention")?,
+        interval: args.duration("interval")?,
+        snapshot_interval: args.duration("snapshot-interval")?,
+        hash_interval: args.duration("hash-interval")?,
+        heartbeat_interval: HEARTBEAT_INTERVAL,
+        starts_with_snapshot: args.line.bool("new-snapshot"),
+        ..FollowOptions::default()
+    };
     let interval = options.interval;
 
     let listener = listen(args).await?;

@@ -296,7 +296,7 @@ async fn serve_in_task(
     needs_leader: bool,
     deadline: Option<Duration>,
 ) {
-    let UnaryResponder { mut respond, call } = response;
+    let UnaryResponder { respond, call } = response;
     let core = Rc::clone(&stream_request.caller.core);
     let span = stream_request.span.clone();
 
@@ -304,7 +304,7 @@ async fn serve_in_task(
     let served = deadline.run(dispatch(stream_request, needs_leader));
     let result = tokio::select! {
         result = served => result,
-        () = http2_stream::cancelled(&mut respond) => {
+        () = http2_stream::cancelled(&respond) => {
             core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
             return;
         }

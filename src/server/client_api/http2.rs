@@ -223,7 +223,7 @@ fn accept(
     config: &Rc<MemberConfig>,
     request: Request,
     extensions: &Extensions,
-    mut respond: Responder,
+    respond: Responder,
 ) {
     if grpc::has_grpc_content_type(&*request.head) {
         grpc::accept(core, request, extensions, respond);
@@ -243,7 +243,7 @@ fn accept(
         let page = routes::serve_request(core, &config, request);
         let page = tokio::select! {
             page = page => page,
-            () = cancelled(&mut respond) => return,
+            () = cancelled(&respond) => return,
         };
         send_page(respond, &method, page).await;
     });

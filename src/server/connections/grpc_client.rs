@@ -67,7 +67,7 @@ impl UpstreamCall {
 
     fn to_relayed(&self, idempotency: Idempotency) -> Result<RelayedCall, Status> {
         let path = self.path.parse().map_err(|_| Status::new(Code::Unimplemented, "bad path"))?;
-        Ok(RelayedCall { path, headers: self.headers.clone(), idempotency: idempotency })
+        Ok(RelayedCall { path, headers: self.headers.clone(), idempotency })
     }
 }
 

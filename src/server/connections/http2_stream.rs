@@ -144,8 +144,8 @@ impl RequestBody {
     /// The next chunk of the body, or `None` at its end. Reading a chunk releases its flow-control
     /// capacity.
     pub(crate) fn poll_data(
-        &mut self,
-        cx: &mut Context<'_>,
+        &self,
+        cx: &Context<'_>,
     ) -> Poll<Option<Result<Bytes, RequestCancelled>>> {
         self.link.poll_data(self.stream, cx.waker()).map(|next| match next {
             connection::Inbound::Data(data) => Some(Ok(data)),
@@ -259,7 +259,7 @@ pub(crate) fn header_fields(headers: &HeaderMap) -> Vec<Field<'_>> {
 }
 
 /// Resolves when the client cancels its request.
-pub(crate) async fn cancelled(respond: &mut Responder) {
+pub(crate) async fn cancelled(respond: &Responder) {
     poll_fn(|cx| respond.poll_closed(cx)).await;
 }
 

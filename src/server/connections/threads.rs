@@ -299,7 +299,7 @@ impl IoThread {
             for (id, event) in batch.drain(..) {
                 match event {
                     ConnectionEvent::ReadBarrier { round } => {
-                        self.run_read_barrier(&threads, round)
+                        self.run_read_barrier(&threads, round);
                     }
                     ConnectionEvent::Answered(calls) => {
                         threads.reads_elsewhere.update(|reads| reads + calls.len() as u64);

@@ -43,7 +43,7 @@ impl Waiter {
     pub(super) async fn cancelled(&mut self) {
         match self {
             Waiter::Task(sender) => sender.closed().await,
-            Waiter::Client(responder) => http2_stream::cancelled(&mut responder.respond).await,
+            Waiter::Client(responder) => http2_stream::cancelled(&responder.respond).await,
         }
     }
 }

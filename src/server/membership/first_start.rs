@@ -38,10 +38,12 @@ struct Check<'a> {
 
 impl Check<'_> {
     fn situation(&self, membership: &Membership) -> Situation {
-        let mut data = Data::default();
-        data.cluster = membership.cluster;
-        data.members = membership.members.iter().map(Member::describe).collect();
-        data.initial_state = membership.initial_state;
+        let data = Data {
+            cluster: membership.cluster,
+            members: membership.members.iter().map(Member::describe).collect(),
+            initial_state: membership.initial_state,
+            ..Data::default()
+        };
 
         let own = Directory::Empty { member: self.own.member };
         let peer = Server::new(self.url, &[self.url.to_owned()], Directory::Data(data));
@@ -102,10 +104,7 @@ impl Check<'_> {
 }
 
 fn identity(cluster: u64, member: u64) -> FirstStart {
-    let mut own = FirstStart::default();
-    own.cluster = cluster;
-    own.member = member;
-    own
+    FirstStart { cluster, member, ..FirstStart::default() }
 }
 
 /// Queries the other initial members, before the member at `own_urls` bootstraps a cluster.

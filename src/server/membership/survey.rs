@@ -273,12 +273,14 @@ impl<'a> Survey<'a> {
         let Some(Membership { cluster, members, .. }) = membership else { return refused() };
 
         let at_url = members.iter().find(|member| member.peer_urls.contains(&error.url));
-        let mut data = Data::default();
-        data.cluster = cluster;
-        data.member = at_url.map_or(0, |member| member.id);
-        data.has_leader = has_leader;
-        data.is_used = true;
-        data.members = members.iter().map(Member::describe).collect();
+        let data = Data {
+            cluster,
+            member: at_url.map_or(0, |member| member.id),
+            has_leader,
+            is_used: true,
+            members: members.iter().map(Member::describe).collect(),
+            ..Data::default()
+        };
 
         Directory::Data(data)
     }
@@ -337,15 +339,17 @@ pub(crate) fn data_of(report: &Report) -> Option<Data> {
 
 /// What the cluster of a member says about its data.
 pub(crate) fn cluster_data(member: u64, cluster: &protocol::Cluster) -> Data {
-    let mut data = Data::default();
-    data.cluster = cluster.id;
-    data.member = member;
-    data.has_leader = cluster.leader != 0;
-    data.leader = cluster.leader;
-    data.is_used = cluster.is_used;
-    data.term = cluster.term;
-    data.has_removed_asker = cluster.has_removed_sender;
-    data.members = cluster.members.iter().map(Member::describe).collect();
+    let mut data = Data {
+        cluster: cluster.id,
+        member,
+        has_leader: cluster.leader != 0,
+        leader: cluster.leader,
+        is_used: cluster.is_used,
+        term: cluster.term,
+        has_removed_asker: cluster.has_removed_sender,
+        members: cluster.members.iter().map(Member::describe).collect(),
+        ..Data::default()
+    };
 
     // The cluster ID is a hash of the initial members' IDs.
     let ids = cluster.members.iter().map(|member| member.id);

@@ -101,7 +101,7 @@ impl InitialLog {
         Ok(InitialLog {
             id: own.id,
             cluster_id: cluster_id(members.iter().map(|member| member.id)),
-            bootstrap_entries: bootstrap_entries,
+            bootstrap_entries,
             applied,
             following: Vec::new(),
             state: WalHardState {

@@ -82,12 +82,14 @@ impl Candidate {
 
     /// What a cluster that is made from this copy records about it.
     pub fn source(&self) -> Source {
-        let mut source = Source::default();
-        source.cluster = self.member.map(|own| own.cluster_id);
-        source.member = self.member.map(|own| own.id);
-        source.position = self.member.map(|_| Position::new(self.term, self.index));
-        source.revision = self.revision;
-        source.members = self.members.iter().map(Member::describe).collect();
+        let mut source = Source {
+            cluster: self.member.map(|own| own.cluster_id),
+            member: self.member.map(|own| own.id),
+            position: self.member.map(|_| Position::new(self.term, self.index)),
+            revision: self.revision,
+            members: self.members.iter().map(Member::describe).collect(),
+            ..Source::default()
+        };
 
         let lineage = self.lineage().unwrap_or_default();
         source.initial_state = lineage.initial_state;

@@ -154,10 +154,12 @@ impl RecoveryPlan {
             mark_compacted: self.revisions.bump > 0,
         };
 
-        let mut lineage = Lineage::default();
-        lineage.source = Some(self.source.clone());
-        lineage.is_automatic = Some(self.identity.is_automatic);
-        lineage.is_rehearsal = self.is_rehearsal;
+        let lineage = Lineage {
+            source: Some(self.source.clone()),
+            is_automatic: Some(self.identity.is_automatic),
+            is_rehearsal: self.is_rehearsal,
+            ..Lineage::default()
+        };
 
         let data_dir = &self.target.data_dir;
         if self.is_rehearsal && data_dir.exists() {

@@ -327,12 +327,13 @@ mod tests {
 
     fn snapshot(cluster: u64, records: &[Vec<(i64, u32)>], compacted: i64) -> Contents {
         let records = records.concat();
-        let mut member = Member::default();
-        member.id = cluster;
+        let member = Member { id: cluster, ..Member::default() };
 
-        let mut source = Source::default();
-        source.members = vec![member];
-        source.revision = records.last().map_or(1, |(revision, _)| *revision).max(compacted);
+        let source = Source {
+            members: vec![member],
+            revision: records.last().map_or(1, |(revision, _)| *revision).max(compacted),
+            ..Source::default()
+        };
 
         Contents::new(source, History::of(&records, compacted))
     }

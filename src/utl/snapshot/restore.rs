@@ -64,9 +64,11 @@ impl RestoreOptions<'_> {
         from: &Database,
         to: &DataDirPaths,
     ) -> Result<RestoredMember, RestoreError> {
-        let mut source = Source::default();
-        source.members = from.members()?.iter().map(Member::describe).collect();
-        source.revision = last_revision(from)?;
+        let mut source = Source {
+            members: from.members()?.iter().map(Member::describe).collect(),
+            revision: last_revision(from)?,
+            ..Source::default()
+        };
 
         let first = source.revision.saturating_add_unsigned(self.bump_revision);
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -87,8 +89,7 @@ impl RestoreOptions<'_> {
         source: Source,
         to: &DataDirPaths,
     ) -> Result<RestoredMember, RestoreError> {
-        let mut lineage = Lineage::default();
-        lineage.source = Some(source);
+        let lineage = Lineage { source: Some(source), ..Lineage::default() };
 
         self.restore_with(from, lineage, to)
     }

@@ -66,9 +66,11 @@ pub(super) fn new_cluster(
         source.epoch = Some(first);
         source.is_recovery = tool == Tool::Recover;
 
-        let mut lineage = Lineage::default();
-        lineage.source = Some(source);
-        lineage.is_rehearsal = tool == Tool::Rehearse;
+        let lineage = Lineage {
+            source: Some(source),
+            is_rehearsal: tool == Tool::Rehearse,
+            ..Lineage::default()
+        };
 
         let urls = members.iter().map(|entry| (entry.name.clone(), vec![entry.url()]));
         let cluster: BTreeMap<String, Vec<String>> = urls.collect();
@@ -87,10 +89,7 @@ pub(super) fn new_cluster(
 
 /// The part of a directory's description that a snapshot has too.
 fn as_in_snapshot(directory: Source) -> Source {
-    let mut source = Source::default();
-    source.members = directory.members;
-    source.revision = directory.revision;
-    source
+    Source { members: directory.members, revision: directory.revision, ..Source::default() }
 }
 
 /// The advice of the process on a machine. `None`: all is well, or it does not respond.

@@ -28,7 +28,7 @@ impl Extension {
         mut frames: MessageReader,
         mut body: RequestBody,
         timeout: Option<Duration>,
-        mut respond: Responder,
+        respond: Responder,
     ) {
         let served = async {
             let message = poll_fn(|cx| frames.poll_message(&mut body, cx)).await;
@@ -42,7 +42,7 @@ impl Extension {
         let deadline = Deadline::after(timeout);
         let result: Result<Bytes, Status> = runtime::select! {
             result = deadline.run(served) => result,
-            () = http2_stream::cancelled(&mut respond) => return,
+            () = http2_stream::cancelled(&respond) => return,
         };
 
         match result {

@@ -126,7 +126,7 @@ async fn serve_connection(
     flush.run_until_stalled(served, WRITE_STALL_TIMEOUT).await;
 }
 
-async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut respond: Responder) {
+async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, respond: Responder) {
     if !is_grpc(&request) {
         let page = http_endpoints::serve(&proxy, &request).await;
         return send_page(respond, request.method(), page).await;
@@ -152,7 +152,7 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut resp
     // When a client cancels its call, the call to the cluster is cancelled, too.
     let result = select! {
         result = result => result,
-        () = cancelled(&mut respond) => return,
+        () = cancelled(&respond) => return,
     };
 
     if proxy.logs_calls {
