@@ -1,64 +1,67 @@
 //! Structured decisions decoded from a fuzzer's bytes.
 
 /// Decodes numbers and slices from fuzzer input. Every input is valid: missing bytes read as zero.
-pub struct FuzzInput<'a> {
+pub(crate) struct FuzzInput<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> FuzzInput<'a> {
-    pub fn new(bytes: &'a [u8]) -> FuzzInput<'a> {
+    pub(crate) fn new(bytes: &'a [u8]) -> FuzzInput<'a> {
         FuzzInput { rest: bytes }
     }
 
     /// True if no bytes are left. Loops over operations end here.
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.rest.is_empty()
     }
 
-    pub fn byte(&mut self) -> u8 {
+    pub(crate) fn byte(&mut self) -> u8 {
         let Some((first, rest)) = self.rest.split_first() else { return 0 };
         self.rest = rest;
         *first
     }
 
-    pub fn bool(&mut self) -> bool {
+    pub(crate) fn bool(&mut self) -> bool {
         self.byte() & 1 == 1
     }
 
     /// True for one byte value in `n`.
-    pub fn one_in(&mut self, n: u8) -> bool {
+    pub(crate) fn one_in(&mut self, n: u8) -> bool {
         self.byte() % n == n - 1
     }
 
-    pub fn u16(&mut self) -> u16 {
-        u16::from(self.byte()) | u16::from(self.byte()) << 8
+    pub(crate) fn u16(&mut self) -> u16 {
+        let low = self.byte();
+        let high = self.byte();
+        u16::from_le_bytes([low, high])
     }
 
-    pub fn u64(&mut self) -> u64 {
+    /// Takes four `u16`, the most significant one first.
+    pub(crate) fn u64(&mut self) -> u64 {
         (0..4).fold(0, |value, _| value << 16 | u64::from(self.u16()))
     }
 
     /// A number in `0..n`. `n` is 1 to 65,536. Takes one byte for `n` up to 256, and two for more.
-    pub fn below(&mut self, n: usize) -> usize {
+    pub(crate) fn below(&mut self, n: usize) -> usize {
         debug_assert!(n > 0 && n <= 1 << 16, "{n}");
         if n <= 256 { usize::from(self.byte()) % n } else { usize::from(self.u16()) % n }
     }
 
-    /// A length-prefixed slice of at most `most` bytes, or fewer if the input ends.
-    pub fn bytes(&mut self, most: usize) -> &'a [u8] {
-        let len = self.below(most + 1).min(self.rest.len());
+    /// A length-prefixed slice of at most `len_max` bytes, or fewer if the input ends.
+    pub(crate) fn bytes(&mut self, len_max: usize) -> &'a [u8] {
+        let len = self.below(len_max + 1);
         self.take(len)
     }
 
     /// The next `len` bytes, or fewer if the input ends.
-    pub fn take(&mut self, len: usize) -> &'a [u8] {
+    pub(crate) fn take(&mut self, len: usize) -> &'a [u8] {
         let (taken, rest) = self.rest.split_at(len.min(self.rest.len()));
         self.rest = rest;
         taken
     }
 
     /// All remaining bytes.
-    pub fn rest(&mut self) -> &'a [u8] {
+    pub(crate) fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.rest)
     }
 }

@@ -2,14 +2,14 @@
 //!
 //! Each body takes arbitrary bytes and panics if an invariant is violated. libFuzzer runs them from
 //! `fuzz/targets`, and this crate's tests run them on stable over the corpus and random inputs.
-//! Structured bodies decode their operations from the bytes with [`choices::FuzzInput`], so a
-//! corpus is plain files and no input is wasted.
+//! Structured bodies decode their operations from the bytes with `FuzzInput`, so a corpus is plain
+//! files and no input is wasted.
 
 #[cfg(feature = "programs")]
 pub mod backup_object;
 pub mod bbolt;
 pub mod canary;
-pub mod choices;
+mod choices;
 #[cfg(feature = "programs")]
 pub mod config;
 mod database;
@@ -19,7 +19,7 @@ pub mod flags;
 pub mod gateway_json;
 pub mod grpc_convert;
 pub mod http2;
-pub mod memory;
+mod memory;
 pub mod mvcc_ops;
 pub mod node_ops;
 #[cfg(feature = "programs")]
@@ -42,9 +42,9 @@ pub mod x509;
 pub struct FuzzTarget {
     pub name: &'static str,
     pub body: fn(&[u8]),
-    /// The mutant that this target must detect from an empty corpus. `None` if it has none, like
-    /// the canary, which is a bug itself.
-    pub bug: Option<&'static str>,
+    /// The mutant that this target must detect from an empty corpus. `None` if it has none. The
+    /// canary has none, because it fails by itself.
+    mutant: Option<&'static str>,
     /// Length limit of the random inputs of the stable test.
     pub bytes_max: usize,
     /// Number of random inputs in the stable test: about a second's worth.
@@ -53,67 +53,67 @@ pub struct FuzzTarget {
 
 /// Every target, the canary first.
 pub const TARGETS: &[FuzzTarget] = &[
-    FuzzTarget { name: "canary", body: canary::body, bug: None, bytes_max: 8, cases: 0 },
+    FuzzTarget { name: "canary", body: canary::body, mutant: None, bytes_max: 8, cases: 0 },
     FuzzTarget {
         name: "wal_frame",
         body: wal_frame::body,
-        bug: Some("WalChecksumUnread"),
+        mutant: Some("WalChecksumUnread"),
         bytes_max: 400,
         cases: 2000,
     },
     FuzzTarget {
         name: "wal_replay",
         body: wal_replay::body,
-        bug: Some("WalTailUnrepaired"),
+        mutant: Some("WalTailUnrepaired"),
         bytes_max: 600,
         cases: 1000,
     },
     FuzzTarget {
         name: "raft_log",
         body: raft_log::body,
-        bug: Some("LogStableWithoutTerm"),
+        mutant: Some("LogStableWithoutTerm"),
         bytes_max: 600,
         cases: 2000,
     },
     FuzzTarget {
         name: "raft_cluster",
         body: raft_cluster::body,
-        bug: Some("VoteTwice"),
+        mutant: Some("VoteTwice"),
         bytes_max: 1200,
         cases: 300,
     },
     FuzzTarget {
         name: "revision_log",
         body: revision_log::body,
-        bug: Some("RevlogChainUnread"),
+        mutant: Some("RevlogChainUnread"),
         bytes_max: 700,
         cases: 500,
     },
     FuzzTarget {
         name: "bbolt",
         body: bbolt::body,
-        bug: Some("BoltElementUnchecked"),
+        mutant: Some("BoltElementUnchecked"),
         bytes_max: 500,
         cases: 500,
     },
     FuzzTarget {
         name: "snapshot_file",
         body: snapshot_file::body,
-        bug: Some("SnapChecksumUnread"),
+        mutant: Some("SnapChecksumUnread"),
         bytes_max: 300,
         cases: 2000,
     },
     FuzzTarget {
         name: "mvcc_ops",
         body: mvcc_ops::body,
-        bug: Some("TombstoneDropped"),
+        mutant: Some("TombstoneDropped"),
         bytes_max: 400,
         cases: 300,
     },
     FuzzTarget {
         name: "node_ops",
         body: node_ops::body,
-        bug: Some("ProposalNeverExpires"),
+        mutant: Some("ProposalNeverExpires"),
         bytes_max: 300,
         cases: 30,
     },
@@ -121,21 +121,21 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "peer_stream",
         body: peer_stream::body,
-        bug: Some("AppendPositionKept"),
+        mutant: Some("AppendPositionKept"),
         bytes_max: 300,
         cases: 2000,
     },
     FuzzTarget {
         name: "grpc_convert",
         body: grpc_convert::body,
-        bug: Some("RequestLengthUnchecked"),
+        mutant: Some("RequestLengthUnchecked"),
         bytes_max: 200,
         cases: 100,
     },
     FuzzTarget {
         name: "http2",
         body: http2::body,
-        bug: Some("PaddingKept"),
+        mutant: Some("PaddingKept"),
         bytes_max: 400,
         cases: 2000,
     },
@@ -143,7 +143,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "flags",
         body: flags::body,
-        bug: Some("DurationWithoutUnit"),
+        mutant: Some("DurationWithoutUnit"),
         bytes_max: 80,
         cases: 2000,
     },
@@ -151,7 +151,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "gateway_json",
         body: gateway_json::body,
-        bug: Some("JsonEscapeUnread"),
+        mutant: Some("JsonEscapeUnread"),
         bytes_max: 120,
         cases: 2000,
     },
@@ -159,7 +159,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "config",
         body: config::body,
-        bug: Some("FileDurationInMillis"),
+        mutant: Some("FileDurationInMillis"),
         bytes_max: 120,
         cases: 1000,
     },
@@ -167,7 +167,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "x509",
         body: x509::body,
-        bug: Some("PathLengthOffByOne"),
+        mutant: Some("PathLengthOffByOne"),
         bytes_max: 40,
         cases: 1000,
     },
@@ -175,7 +175,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "backup_object",
         body: backup_object::body,
-        bug: None,
+        mutant: None,
         bytes_max: 200,
         cases: 2000,
     },
@@ -190,10 +190,11 @@ pub const TARGETS: &[FuzzTarget] = &[
 pub fn init() {
     if std::env::var_os("NORN_FUZZ_LIST").is_some() {
         for target in TARGETS {
-            let Some(mutant) = target.bug else { continue };
+            let Some(mutant) = target.mutant else { continue };
             println!("{} {mutant}", target.name);
         }
         std::process::exit(0);
     }
+
     norn_planted::enable_from_env("NORN_PLANTED");
 }

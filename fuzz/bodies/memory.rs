@@ -7,8 +7,8 @@ use std::cell::Cell;
 struct CountingAllocator;
 
 thread_local! {
-    static HELD: Cell<isize> = const { Cell::new(0) };
-    static PEAK: Cell<isize> = const { Cell::new(0) };
+    static HELD_BYTES: Cell<isize> = const { Cell::new(0) };
+    static PEAK_BYTES: Cell<isize> = const { Cell::new(0) };
 }
 
 #[global_allocator]
@@ -17,14 +17,14 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 fn record_change(change: isize) {
     // A thread that ends may free memory after its counters are gone. Its memory is no longer
     // measured then.
-    let _ = HELD.try_with(|held| {
+    let _ = HELD_BYTES.try_with(|held| {
         held.set(held.get() + change);
-        let _ = PEAK.try_with(|peak| peak.set(peak.get().max(held.get())));
+        let _ = PEAK_BYTES.try_with(|peak| peak.set(peak.get().max(held.get())));
     });
 }
 
-// SAFETY: every call goes to the system's allocator unchanged; counting allocates nothing (`const`
-// thread locals).
+// SAFETY: every call goes to the system's allocator unchanged. Counting allocates nothing, because
+// the thread locals are `const`.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         record_change(layout.size() as isize);
@@ -38,37 +38,46 @@ unsafe impl GlobalAlloc for CountingAllocator {
         unsafe { System.alloc_zeroed(layout) }
     }
 
-    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
+    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
         record_change(-(layout.size() as isize));
         // SAFETY: the caller upholds the same contract.
-        unsafe { System.dealloc(at, layout) }
+        unsafe { System.dealloc(ptr, layout) }
     }
 
-    unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+    unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         record_change(size as isize - layout.size() as isize);
         // SAFETY: the caller upholds the same contract.
-        unsafe { System.realloc(at, layout, size) }
+        unsafe { System.realloc(ptr, layout, size) }
     }
 }
 
 /// Runs `work` and returns its result with the peak of its memory: the most bytes that this thread
 /// held at once, above what it held before.
-pub fn measure_peak<T>(work: impl FnOnce() -> T) -> (T, usize) {
-    let before = HELD.with(Cell::get);
-    PEAK.with(|peak| peak.set(before));
+fn measure_peak<T>(work: impl FnOnce() -> T) -> (T, usize) {
+    let before = HELD_BYTES.with(Cell::get);
+    PEAK_BYTES.with(|peak| peak.set(before));
+
     let result = work();
-    let peak = PEAK.with(Cell::get);
+
+    let peak = PEAK_BYTES.with(Cell::get);
     (result, usize::try_from(peak - before).unwrap_or(0))
 }
 
 /// Runs `work` with a memory limit and returns its result.
 ///
 /// # Panics
-/// The thread held more than `fixed + times * input` bytes at once, above what it held before.
-pub fn with_limit<T>(input: usize, times: usize, fixed: usize, work: impl FnOnce() -> T) -> T {
+/// The thread held more than `fixed_bytes + factor * input_bytes` at once, above what it held
+/// before.
+pub(crate) fn with_limit<T>(
+    input_bytes: usize,
+    factor: usize,
+    fixed_bytes: usize,
+    work: impl FnOnce() -> T,
+) -> T {
     let (result, peak) = measure_peak(work);
-    let most = fixed + times * input;
-    assert!(peak <= most, "{peak} bytes held for {input} bytes of input, limit is {most}");
+
+    let limit = fixed_bytes + factor * input_bytes;
+    assert!(peak <= limit, "{peak} bytes held for {input_bytes} bytes of input, limit is {limit}");
     result
 }
 

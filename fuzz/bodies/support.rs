@@ -13,6 +13,7 @@ pub(crate) struct Rng {
 }
 
 impl Rng {
+    /// Takes all remaining bytes of `choices`.
     pub(crate) fn new(choices: &mut FuzzInput<'_>) -> Rng {
         Rng { bytes: choices.rest().to_vec().into_iter() }
     }
@@ -29,20 +30,25 @@ impl Rng {
         (0..8).fold(0, |value, _| value << 8 | self.byte())
     }
 
+    /// A number in `0..n`. Takes one byte for `n` up to 256, and two for more.
     pub(crate) fn below(&mut self, n: u64) -> u64 {
-        (if n <= 256 { self.byte() } else { self.byte() | self.byte() << 8 }) % n
+        let low = self.byte();
+        let high = if n <= 256 { 0 } else { self.byte() };
+        (high << 8 | low) % n
     }
 
     pub(crate) fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == n - 1
     }
 
-    /// Data of up to `most` bytes that takes only two or three bytes of the input: its length, and
-    /// a byte from which all others are made.
-    pub(crate) fn bytes(&mut self, most: u64) -> Bytes {
-        let len = self.below(most + 1) as usize;
-        let fill = self.byte() as u8;
-        Bytes::from((0..len).map(|at| fill.wrapping_add((at % 7) as u8)).collect::<Vec<_>>())
+    /// Data of up to `len_max` bytes that takes only two or three bytes of the input: its length,
+    /// and a byte from which all others are derived.
+    pub(crate) fn bytes(&mut self, len_max: u64) -> Bytes {
+        let len = self.below(len_max + 1) as usize;
+        let first = self.byte() as u8;
+
+        let data: Vec<u8> = (0..len).map(|at| first.wrapping_add((at % 7) as u8)).collect();
+        Bytes::from(data)
     }
 }
 

@@ -9,6 +9,9 @@ use norn_fuzz::{FuzzTarget, TARGETS};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
+/// The `-max_len` that `fuzz/run` passes to libFuzzer, which would truncate a longer file.
+const CORPUS_FILE_BYTES_MAX: usize = 4096;
+
 fn fuzz_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("bodies is inside fuzz").to_owned()
 }
@@ -27,6 +30,7 @@ fn run_random_inputs(target: &FuzzTarget) {
     let config = Config { cases: target.cases, failure_persistence: None, ..Config::default() };
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32]);
     let mut runner = TestRunner::new_with_rng(config, rng);
+
     let inputs = proptest::collection::vec(any::<u8>(), 0..target.bytes_max);
     let result = runner.run(&inputs, |bytes| {
         (target.body)(&bytes);
@@ -39,11 +43,14 @@ fn run_corpus(target: &FuzzTarget) {
     let dir = fuzz_dir().join("corpus").join(target.name);
     let names = sorted_file_names(&dir);
     assert!(!names.is_empty(), "{}: an empty corpus", target.name);
+
     for name in names {
         let bytes = fs::read(dir.join(&name)).expect("a corpus file");
-        assert!(bytes.len() <= 4096, "{}/{name}: {} bytes are too many", target.name, bytes.len());
-        let passed = catch_unwind(|| (target.body)(&bytes));
-        assert!(passed.is_ok(), "{}/{name} fails", target.name);
+        let len = bytes.len();
+        assert!(len <= CORPUS_FILE_BYTES_MAX, "{}/{name}: {len} bytes are too many", target.name);
+
+        let result = catch_unwind(|| (target.body)(&bytes));
+        assert!(result.is_ok(), "{}/{name} fails", target.name);
     }
 }
 
@@ -53,6 +60,7 @@ macro_rules! targets {
         fn $name() {
             let target = TARGETS.iter().find(|target| target.name == stringify!($name));
             let target = target.expect("a target of this name");
+
             run_corpus(target);
             run_random_inputs(target);
         })*
@@ -85,6 +93,7 @@ targets! {
 fn canary_fails_on_its_trigger() {
     let canary = &TARGETS[0];
     assert_eq!(canary.name, "canary");
+
     (canary.body)(b"another bird");
     assert!(catch_unwind(|| (canary.body)(b"norn")).is_err());
 }
@@ -94,9 +103,11 @@ fn every_target_is_tested_and_has_its_fuzzer() {
     let tested: Vec<_> = ["canary"].iter().chain(TESTED).copied().collect();
     let listed: Vec<_> = TARGETS.iter().map(|target| target.name).collect();
     assert_eq!(tested, listed);
+
     let mut files: Vec<_> = listed.iter().map(|name| format!("{name}.rs")).collect();
     files.sort();
     assert_eq!(sorted_file_names(&fuzz_dir().join("targets")), files);
+
     let manifest = fs::read_to_string(fuzz_dir().join("Cargo.toml")).expect("fuzz/Cargo.toml");
     for name in listed {
         assert!(manifest.contains(&format!("name = \"{name}\"")), "{name} is not in the manifest");
