@@ -20,6 +20,9 @@ const INDEX_MAX: usize = 8;
 /// Time allowed for a member to start serving, in milliseconds.
 const SERVE_TIMEOUT_MS: u64 = 4_000;
 
+const MEMORY_FACTOR: usize = 64;
+const FIXED_MEMORY_BYTES: usize = 4 << 20;
+
 /// Starts a member on a generated database and returns what it serves, or `None` if it rejects the
 /// database or does not serve.
 pub(crate) fn body(choices: &mut FuzzInput<'_>) -> Option<ServedState> {
@@ -27,35 +30,45 @@ pub(crate) fn body(choices: &mut FuzzInput<'_>) -> Option<ServedState> {
     let id = world.run_until_serving();
     world.put(id, "before", "lost with the revision log");
     world.crash(id, 1);
+
     let edits = ByteEdits::generate(choices);
-    let mut file = bbolt::write(&generate_contents(choices, id));
+    let contents = generate_contents(choices, id);
+    let mut file = bbolt::write(&contents);
     edits.apply(&mut file);
-    let rev_dir = world.configs[&id].rev_dir.clone();
-    let db = FileName::new(format!("{}/db", world.configs[&id].snap_dir));
-    let disk = world.disks.get_mut(&id).expect("its disk");
-    let mut ops: Vec<DiskOp> = disk
-        .list(&rev_dir)
-        .expect("a healthy disk")
-        .iter()
-        .map(|name| DiskOp::Remove { file: FileName::new(format!("{rev_dir}/{name}")) })
-        .collect();
-    ops.extend([
-        DiskOp::Create { file: db.clone() },
-        DiskOp::Write { file: db.clone(), offset: 0, data: Bytes::from(file.clone()) },
-        DiskOp::Sync { file: db },
-    ]);
-    execute_ops(disk, &ops).expect("a healthy disk");
+
+    install_database(&mut world, id, &file);
     if !can_open(&world, id, file.len()) {
         return None;
     }
     let first = serve(&mut world, id);
+
     world.crash(id, 2);
     assert!(can_open(&world, id, file.len()), "opened once, and not again");
     if let Some(first) = &first {
         let second = serve(&mut world, id).expect("served once, and not again");
         second.assert_follows(first);
     }
+
     first
+}
+
+/// Replaces the revision log of a stopped member with the database `file`.
+fn install_database(world: &mut TestCluster, id: u64, file: &[u8]) {
+    let rev_dir = world.configs[&id].rev_dir.clone();
+    let db = FileName::new(format!("{}/db", world.configs[&id].snap_dir));
+    let disk = world.disks.get_mut(&id).expect("its disk");
+
+    let mut ops = Vec::new();
+    for name in disk.list(&rev_dir).expect("a healthy disk") {
+        ops.push(DiskOp::Remove { file: FileName::new(format!("{rev_dir}/{name}")) });
+    }
+    ops.extend([
+        DiskOp::Create { file: db.clone() },
+        DiskOp::Write { file: db.clone(), offset: 0, data: Bytes::copy_from_slice(file) },
+        DiskOp::Sync { file: db },
+    ]);
+
+    execute_ops(disk, &ops).expect("a healthy disk");
 }
 
 /// A member's state as clients see it.
@@ -65,7 +78,7 @@ pub(crate) struct ServedState {
     revision: i64,
     compacted: i64,
     keys: Vec<mvccpb::KeyValue>,
-    leases: usize,
+    lease_count: usize,
 }
 
 impl ServedState {
@@ -73,31 +86,36 @@ impl ServedState {
     /// that expired meanwhile. Revoking a lease that has keys creates one revision.
     fn assert_follows(&self, before: &ServedState) {
         if self.revision == before.revision {
-            let same = ServedState { leases: self.leases, ..self.clone() };
-            assert_eq!(same, ServedState { leases: self.leases, ..before.clone() });
+            let expected = ServedState { lease_count: self.lease_count, ..before.clone() };
+            assert_eq!(*self, expected);
             return;
         }
-        let ended = before.leases - self.leases;
+
+        let expired_count = before.lease_count - self.lease_count;
         assert!(self.keys.iter().all(|key| before.keys.contains(key)), "{self:?} after {before:?}");
-        let mut gone = before.keys.iter().filter(|key| !self.keys.contains(key));
-        assert!(gone.all(|key| key.lease != 0), "{self:?} after {before:?}");
+
+        let mut deleted = before.keys.iter().filter(|key| !self.keys.contains(key));
+        assert!(deleted.all(|key| key.lease != 0), "{self:?} after {before:?}");
         assert!(self.keys.len() < before.keys.len(), "{self:?} after {before:?}");
-        assert!(self.revision - before.revision <= ended as i64, "{self:?} after {before:?}");
+
+        let new_revisions = self.revision - before.revision;
+        assert!(new_revisions <= expired_count as i64, "{self:?} after {before:?}");
         assert_eq!(self.compacted, before.compacted);
     }
 }
 
-/// True if a member opens the database. Works on a copy of the disk.
-fn can_open(world: &TestCluster, id: u64, bytes: usize) -> bool {
+/// Whether the member opens the database. Works on a copy of its disk.
+fn can_open(world: &TestCluster, id: u64, file_bytes: usize) -> bool {
     let mut disk = world.disks[&id].snapshot_image();
     let reader = disk.clone();
     let config = world.configs[&id].clone();
-    let opened = memory::with_limit(bytes, 64, 4 << 20, || {
+    let opened = memory::with_limit(file_bytes, MEMORY_FACTOR, FIXED_MEMORY_BYTES, || {
         Node::open(&mut disk, reader, config, world.now).map(|node| node.id())
     });
+
     match opened {
-        Ok(found) => {
-            assert_eq!(found, id);
+        Ok(opened_id) => {
+            assert_eq!(opened_id, id);
             true
         }
         Err(error) => {
@@ -113,133 +131,188 @@ fn serve(world: &mut TestCluster, id: u64) -> Option<ServedState> {
     world.start(id);
     world.nodes.get_mut(&id).expect("started").outputs.may_fail = true;
     world.run(SERVE_TIMEOUT_MS);
-    let all = pb::RangeRequest {
+
+    let all_keys = pb::RangeRequest {
         key: Bytes::from_static(b"\0"),
         range_end: Bytes::from_static(b"\0"),
         serializable: true,
         ..Default::default()
     };
-    let calls = [
-        world.start_call(id, Method::Range, &all),
-        world.start_call(id, Method::HashKv, &pb::HashKvRequest { revision: 0 }),
-        world.start_call(id, Method::LeaseLeases, &pb::LeaseLeasesRequest {}),
-        world.start_call(id, Method::MemberList, &pb::MemberListRequest::default()),
-    ];
+    let range_call = world.start_call(id, Method::Range, &all_keys);
+    let hash_call = world.start_call(id, Method::HashKv, &pb::HashKvRequest { revision: 0 });
+    let leases_call = world.start_call(id, Method::LeaseLeases, &pb::LeaseLeasesRequest {});
+    // The response to this call is not checked, but listing the members must not panic.
+    world.start_call(id, Method::MemberList, &pb::MemberListRequest::default());
     world.run(SERVE_TIMEOUT_MS);
+
     let replies = &mut world.nodes.get_mut(&id).expect("started").outputs.replies;
-    let range = replies.remove(&calls[0])?.ok()?;
-    let hash = replies.remove(&calls[1])?.ok()?;
-    let leases = replies.remove(&calls[2])?.ok()?;
+    let range = replies.remove(&range_call)?.ok()?;
+    let hash = replies.remove(&hash_call)?.ok()?;
+    let leases = replies.remove(&leases_call)?.ok()?;
+
     let range = pb::RangeResponse::decode(range).expect("a valid response");
     let hash = pb::HashKvResponse::decode(hash).expect("a valid response");
     let leases = pb::LeaseLeasesResponse::decode(leases).expect("a valid response");
     assert_eq!(range.count, range.kvs.len() as i64);
+
     Some(ServedState {
         hash: hash.hash,
         revision: hash.hash_revision,
         compacted: hash.compact_revision,
         keys: range.kvs,
-        leases: leases.leases.len(),
+        lease_count: leases.leases.len(),
     })
+}
+
+/// A key and its value in one of etcd's buckets.
+struct Row {
+    bucket: &'static str,
+    key: Vec<u8>,
+    value: Vec<u8>,
 }
 
 /// Contents of etcd's buckets, mostly as etcd would write them.
 fn generate_contents(choices: &mut FuzzInput<'_>, id: u64) -> Contents {
-    let mut contents = Contents::new();
-    let mut put = |bucket: &str, key: Vec<u8>, value: Vec<u8>| {
-        contents.entry(bucket.as_bytes().to_vec()).or_default().insert(key, value);
-    };
     let index = choices.below(INDEX_MAX + 4) as u64;
-    put("meta", b"consistent_index".to_vec(), index.to_be_bytes().to_vec());
-    put("meta", b"term".to_vec(), u64::from(choices.byte() % 4).to_be_bytes().to_vec());
+    let term = u64::from(choices.byte() % 4);
+    let mut rows = vec![meta_number("consistent_index", index), meta_number("term", term)];
+
     let mut main = 1;
     while !choices.is_done() {
-        let kind = choices.byte();
-        let is_wild = kind >= 0xe0;
-        match kind % 16 {
-            0..=7 => {
-                main += i64::from(kind >> 4 & 1);
-                let revision = if is_wild { choices.u64() as i64 } else { main };
-                let sub = i64::from(kind >> 5 & 3);
-                let mut key = revision.to_be_bytes().to_vec();
-                key.push(b'_');
-                key.extend(sub.to_be_bytes());
-                if kind % 16 > 5 {
-                    key.push(b't');
-                }
-                put("key", key, generate_key_value(choices, main, is_wild));
-            }
-            8 | 9 => {
-                let lease = leasepb::Lease {
-                    id: i64::from(choices.byte()),
-                    ttl: if is_wild { choices.u64() as i64 } else { i64::from(choices.u16()) },
-                    remaining_ttl: i64::from(choices.byte()),
-                };
-                put("lease", lease.id.to_be_bytes().to_vec(), lease.encode_to_vec());
-            }
-            10 => {
-                let who = if is_wild { choices.u64() } else { id };
-                let json = format!(
-                    "{{\"id\":{who},\"peerURLs\":[\"http://n1:2380\"],\"name\":\"n1\",\"clientURLs\":[]}}"
-                );
-                put("members", format!("{who:x}").into_bytes(), json.into_bytes());
-            }
-            11 => {
-                let who = if is_wild { id } else { choices.u64() };
-                put("members_removed", format!("{who:x}").into_bytes(), b"removed".to_vec());
-            }
-            12 => {
-                let alarm = pb::AlarmMember {
-                    member_id: 1 + choices.u64() / 2,
-                    alarm: i32::from(choices.byte() % 4),
-                };
-                put("alarm", alarm.encode_to_vec(), Vec::new());
-            }
-            13 => {
-                let name = [&b"finishedCompactRev"[..], b"scheduledCompactRev"][choices.below(2)];
-                let at = if is_wild { choices.u64() } else { u64::from(choices.byte() % 16) };
-                let mut value = at.to_be_bytes().to_vec();
-                value.push(b'_');
-                value.extend([0; 8]);
-                put("meta", name.to_vec(), value);
-            }
-            14 => {
-                let version = [&b"3.7.0"[..], b"3.5.0", b"9.9.9", b"x"][choices.below(4)];
-                put("cluster", b"clusterVersion".to_vec(), version.to_vec());
-            }
-            _ => {
-                let bucket =
-                    ["key", "lease", "members", "meta", "alarm", "auth", "members_removed"]
-                        [choices.below(7)];
-                let key = choices.bytes(20).to_vec();
-                let value = choices.bytes(30).to_vec();
-                // bbolt has no empty keys.
-                if !key.is_empty() {
-                    put(bucket, key, value);
-                }
-            }
-        }
+        // The low four bits select the kind of row. One row in eight has arbitrary numbers in place
+        // of plausible ones.
+        let selector = choices.byte();
+        let is_arbitrary = selector >= 0xe0;
+        let row = match selector % 16 {
+            0..=7 => generate_revision(choices, selector, &mut main, is_arbitrary),
+            8 | 9 => generate_lease(choices, is_arbitrary),
+            10 => member(if is_arbitrary { choices.u64() } else { id }),
+            11 => removed_member(if is_arbitrary { id } else { choices.u64() }),
+            12 => generate_alarm(choices),
+            13 => generate_compaction(choices, is_arbitrary),
+            14 => generate_cluster_version(choices),
+            _ => generate_raw_row(choices),
+        };
+        rows.push(row);
+    }
+
+    // bbolt has no empty keys.
+    rows.retain(|row| !row.key.is_empty());
+
+    let mut contents = Contents::new();
+    for Row { bucket, key, value } in rows {
+        let pairs = contents.entry(bucket.as_bytes().to_vec()).or_default();
+        pairs.insert(key, value);
     }
     contents
 }
 
-fn generate_key_value(choices: &mut FuzzInput<'_>, main: i64, is_wild: bool) -> Vec<u8> {
-    if is_wild && choices.bool() {
+fn meta_number(name: &str, number: u64) -> Row {
+    Row { bucket: "meta", key: name.as_bytes().to_vec(), value: number.to_be_bytes().to_vec() }
+}
+
+/// A put or a tombstone. Bit 4 of `selector` advances the main revision, and bits 5 and 6 are the
+/// sub-revision.
+fn generate_revision(
+    choices: &mut FuzzInput<'_>,
+    selector: u8,
+    main: &mut i64,
+    is_arbitrary: bool,
+) -> Row {
+    *main += i64::from(selector >> 4 & 1);
+    let key_main = if is_arbitrary { choices.u64() as i64 } else { *main };
+    let sub = i64::from(selector >> 5 & 3);
+    let is_tombstone = selector % 16 > 5;
+
+    let mut key = encode_revision(key_main, sub);
+    if is_tombstone {
+        key.push(b't');
+    }
+
+    let value = generate_key_value(choices, *main, is_arbitrary);
+    Row { bucket: "key", key, value }
+}
+
+fn encode_revision(main: i64, sub: i64) -> Vec<u8> {
+    let mut bytes = main.to_be_bytes().to_vec();
+    bytes.push(b'_');
+    bytes.extend(sub.to_be_bytes());
+    bytes
+}
+
+fn generate_key_value(choices: &mut FuzzInput<'_>, main: i64, is_arbitrary: bool) -> Vec<u8> {
+    if is_arbitrary && choices.bool() {
         return choices.bytes(30).to_vec();
     }
-    let number = |choices: &mut FuzzInput<'_>, usual: i64| {
-        if is_wild { choices.u64() as i64 } else { usual }
+
+    let number = |choices: &mut FuzzInput<'_>, plausible: i64| {
+        if is_arbitrary { choices.u64() as i64 } else { plausible }
     };
-    let version = i64::from(choices.byte() % 4);
+    let earlier_versions = i64::from(choices.byte() % 4);
     let kv = mvccpb::KeyValue {
         key: Bytes::from(vec![b'a' + choices.byte() % 4]),
-        create_revision: number(choices, main - version),
+        create_revision: number(choices, main - earlier_versions),
         mod_revision: number(choices, main),
-        version: number(choices, 1 + version),
+        version: number(choices, 1 + earlier_versions),
         value: Bytes::copy_from_slice(choices.bytes(8)),
         lease: i64::from(choices.byte() % 3),
     };
     kv.encode_to_vec()
+}
+
+fn generate_lease(choices: &mut FuzzInput<'_>, is_arbitrary: bool) -> Row {
+    let lease = leasepb::Lease {
+        id: i64::from(choices.byte()),
+        ttl: if is_arbitrary { choices.u64() as i64 } else { i64::from(choices.u16()) },
+        remaining_ttl: i64::from(choices.byte()),
+    };
+    Row { bucket: "lease", key: lease.id.to_be_bytes().to_vec(), value: lease.encode_to_vec() }
+}
+
+fn member(id: u64) -> Row {
+    let json =
+        format!(r#"{{"id":{id},"peerURLs":["http://n1:2380"],"name":"n1","clientURLs":[]}}"#);
+    Row { bucket: "members", key: format!("{id:x}").into_bytes(), value: json.into_bytes() }
+}
+
+fn removed_member(id: u64) -> Row {
+    let key = format!("{id:x}").into_bytes();
+    Row { bucket: "members_removed", key, value: b"removed".to_vec() }
+}
+
+fn generate_alarm(choices: &mut FuzzInput<'_>) -> Row {
+    let member_id = 1 + choices.u64() / 2;
+    let alarm = i32::from(choices.byte() % 4);
+
+    let key = pb::AlarmMember { member_id, alarm }.encode_to_vec();
+    Row { bucket: "alarm", key, value: Vec::new() }
+}
+
+/// The revision of a finished or a scheduled compaction.
+fn generate_compaction(choices: &mut FuzzInput<'_>, is_arbitrary: bool) -> Row {
+    const NAMES: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
+
+    let name = NAMES[choices.below(NAMES.len())];
+    let main = if is_arbitrary { choices.u64() as i64 } else { i64::from(choices.byte() % 16) };
+    Row { bucket: "meta", key: name.to_vec(), value: encode_revision(main, 0) }
+}
+
+fn generate_cluster_version(choices: &mut FuzzInput<'_>) -> Row {
+    const VERSIONS: [&[u8]; 4] = [b"3.7.0", b"3.5.0", b"9.9.9", b"x"];
+
+    let version = VERSIONS[choices.below(VERSIONS.len())];
+    Row { bucket: "cluster", key: b"clusterVersion".to_vec(), value: version.to_vec() }
+}
+
+/// A row whose key and value are bytes of the input.
+fn generate_raw_row(choices: &mut FuzzInput<'_>) -> Row {
+    const BUCKETS: [&str; 7] =
+        ["key", "lease", "members", "meta", "alarm", "auth", "members_removed"];
+
+    let bucket = BUCKETS[choices.below(BUCKETS.len())];
+    let key = choices.bytes(20).to_vec();
+    let value = choices.bytes(30).to_vec();
+    Row { bucket, key, value }
 }
 
 #[cfg(test)]
@@ -249,6 +322,7 @@ mod tests {
     #[test]
     fn valid_databases_are_served_and_others_rejected() {
         let keys = |bytes: &[u8]| body(&mut FuzzInput::new(bytes)).map(|served| served.keys.len());
+
         // The log ends with entry 4, a put. A database that has applied nothing gets all entries;
         // one that has applied 3 gets only entry 4; one that has applied 4 gets none. A claim
         // beyond the log's end belongs to another log, so that the member refuses it.

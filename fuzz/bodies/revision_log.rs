@@ -1,14 +1,13 @@
 //! Opens the revision log with arbitrary files, with corruption, and after power losses during
 //! garbage collection.
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
 use norn_storage::revlog::{RevLogError, RevLogOptions, RevisionLog};
 use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 
 use crate::choices::FuzzInput;
+// The workload imports its helpers from `super::support`.
 use crate::support::{self, Rng};
 use crate::{memory, wal_reference};
 use revlog_workload::{Workload, dir, fresh_disk, scan, tables};
@@ -18,6 +17,12 @@ mod revlog_workload;
 
 /// Options without a cache, because its memory would count as the input's cost.
 const OPTS: RevLogOptions = RevLogOptions { segment_bytes: 2000, cache_bytes: 0 };
+const STEPS_MAX: usize = 150;
+
+const MEMORY_FACTOR: usize = 64;
+const FIXED_MEMORY_BYTES: usize = 64 << 10;
+/// The length that the memory limit assumes for a file written by the workload.
+const ASSUMED_FILE_BYTES: usize = 4096;
 
 /// Opens any files, a damaged log, or a log after power losses. The first byte selects which.
 pub fn body(bytes: &[u8]) {
@@ -33,28 +38,45 @@ pub fn body(bytes: &[u8]) {
 fn check_arbitrary_files(choices: &mut FuzzInput<'_>) {
     let mut disk = fresh_disk();
     wal_reference::run(&mut disk, &[DiskOp::MakeDir { dir: dir() }]);
-    let mut len = 0;
+
+    let mut total_bytes = 0;
     for _ in 0..=choices.below(4) {
-        let base = match choices.byte() % 6 {
-            0 => "checkpoint".to_owned(),
-            1 => format!("{:016x}-{:016x}-{:08x}.seg", 0, 0, 0),
-            2 => format!("{:016x}-{:016x}-{:08x}.seg", choices.below(4), choices.below(4), 1),
-            3 => format!(
-                "{:016x}-{:016x}-{:08x}.{:08x}.live",
-                0,
-                choices.below(3),
-                0,
-                choices.below(3)
-            ),
-            4 => format!("index-{:016x}.idx", choices.below(9)),
-            _ => "x.tmp".to_owned(),
-        };
-        let size = choices.u16() as usize % 600;
-        let bytes = choices.take(size);
-        len += bytes.len();
-        wal_reference::put_file(&mut disk, &FileName::new(format!("{}/{base}", dir())), bytes);
+        let name = generate_file_name(choices);
+        let len = usize::from(choices.u16()) % 600;
+        let bytes = choices.take(len);
+
+        wal_reference::put_file(&mut disk, &file_in_log(&name), bytes);
+        total_bytes += bytes.len();
     }
-    check_open(&disk, len, &mut |_, _, _, _| {});
+
+    check_open(&disk, total_bytes, &mut |_, _, _, _| {});
+}
+
+fn generate_file_name(choices: &mut FuzzInput<'_>) -> String {
+    match choices.byte() % 6 {
+        0 => "checkpoint".to_owned(),
+        1 => format!("{}.seg", segment_stem(0, 0, 0)),
+        2 => {
+            let first = choices.below(4);
+            let last = choices.below(4);
+            format!("{}.seg", segment_stem(first, last, 1))
+        }
+        3 => {
+            let last = choices.below(3);
+            let version = choices.below(3);
+            format!("{}.{version:08x}.live", segment_stem(0, last, 0))
+        }
+        4 => format!("index-{:016x}.idx", choices.below(9)),
+        _ => "x.tmp".to_owned(),
+    }
+}
+
+fn segment_stem(first: usize, last: usize, generation: usize) -> String {
+    format!("{first:016x}-{last:016x}-{generation:08x}")
+}
+
+fn file_in_log(name: &str) -> FileName {
+    FileName::new(format!("{}/{name}", dir()))
 }
 
 /// Callback for every revision that is read: main, sub, whether it is a tombstone, and the record.
@@ -62,35 +84,35 @@ type RevisionVisitor<'a> = &'a mut dyn FnMut(i64, i64, bool, &[u8]);
 
 /// Opens the log and reads all of it. An error must name a file and an offset in it. Opening the
 /// log again must give the same result.
-fn check_open(disk: &MemDisk, len: usize, seen: RevisionVisitor<'_>) {
-    let mut first = disk.snapshot_image();
-    let reader = first.clone();
-    let opened = memory::with_limit(len, 64, 64 << 10, || {
-        RevisionLog::open(&mut first, reader, dir(), OPTS)
+fn check_open(disk: &MemDisk, total_bytes: usize, visit: RevisionVisitor<'_>) {
+    let mut copy = disk.snapshot_image();
+    let reader = copy.clone();
+    let opened = memory::with_limit(total_bytes, MEMORY_FACTOR, FIXED_MEMORY_BYTES, || {
+        RevisionLog::open(&mut copy, reader, dir(), OPTS)
     });
     let (log, recovered) = match opened {
         Ok(opened) => opened,
         Err(error) => return check_error_location(&error, disk),
     };
     assert!(recovered.applied_index >= recovered.checkpoint_index, "{recovered:?}");
-    let mut last = (-1, -1);
-    let read = log.scan((0, 0), i64::MAX, &mut |main, sub, tombstone, value| {
-        assert!((main, sub) > last, "{main}.{sub} after {last:?}");
-        last = (main, sub);
-        seen(main, sub, tombstone, value);
+
+    let mut previous = (-1, -1);
+    let scanned = log.scan((0, 0), i64::MAX, &mut |main, sub, is_tombstone, value| {
+        assert!((main, sub) > previous, "{main}.{sub} after {previous:?}");
+        previous = (main, sub);
+        visit(main, sub, is_tombstone, value);
         ControlFlow::Continue(())
     });
-    if let Err(error) = read {
+    if let Err(error) = scanned {
         return check_error_location(&error, disk);
     }
-    let reader = first.clone();
-    let (_, again) =
-        RevisionLog::open(&mut first, reader, dir(), OPTS).expect("what was opened once");
+
+    let reader = copy.clone();
+    let reopened = RevisionLog::open(&mut copy, reader, dir(), OPTS);
+    let (_, again) = reopened.expect("what was opened once");
     assert_eq!(again.truncation, None, "cut twice");
-    assert_eq!(
-        (again.applied_index, again.last_main),
-        (recovered.applied_index, recovered.last_main)
-    );
+    assert_eq!(again.applied_index, recovered.applied_index);
+    assert_eq!(again.last_main, recovered.last_main);
 }
 
 fn check_error_location(error: &RevLogError, disk: &MemDisk) {
@@ -104,65 +126,76 @@ fn check_error_location(error: &RevLogError, disk: &MemDisk) {
     }
 }
 
-/// Damages one byte in one file of a good log. Every revision that is still read was written.
+/// Damages one byte in one file of a valid log. Every revision that is still read was written.
 fn check_corruption(choices: &mut FuzzInput<'_>) {
+    // The damage is chosen first, because the workload takes the rest of the input.
     let steps = choices.below(40);
-    let at = choices.u16() as usize;
+    let offset = usize::from(choices.u16());
     let bit = choices.byte() % 8;
-    let pick = choices.byte() as usize;
-    let zeros = choices.bool();
-    let mut load = Workload::new(fresh_disk(), Rng::new(choices)).expect("a healthy disk");
+    let file_number = usize::from(choices.byte());
+    let zeroes_byte = choices.bool();
+
+    let mut workload = Workload::new(fresh_disk(), Rng::new(choices)).expect("a healthy disk");
     for _ in 0..steps {
-        load.step().expect("a healthy disk");
+        workload.step().expect("a healthy disk");
     }
-    let disk = load.disk.snapshot_image();
-    let files = disk.list(&dir()).expect("a healthy disk");
-    let Some(base) = files.get(pick % files.len().max(1)) else { return };
-    let file = FileName::new(format!("{}/{base}", dir()));
+
+    let mut disk = workload.disk.snapshot_image();
+    let names = disk.list(&dir()).expect("a healthy disk");
+    let Some(name) = names.get(file_number % names.len().max(1)) else { return };
+    let file = file_in_log(name);
     let mut bytes = wal_reference::read_file(&disk, &file);
     if bytes.is_empty() {
         return;
     }
-    let at = at % bytes.len();
-    let before = bytes[at];
-    bytes[at] = if zeros { 0 } else { before ^ 1 << bit };
-    let mut disk = disk;
+
+    let offset = offset % bytes.len();
+    let original = bytes[offset];
+    bytes[offset] = if zeroes_byte { 0 } else { original ^ (1 << bit) };
     wal_reference::put_file(&mut disk, &file, &bytes);
-    let written: BTreeMap<(i64, i64), (bool, Bytes)> = load
-        .model
-        .revisions
-        .iter()
-        .map(|(revision, (_, tombstone, value))| (*revision, (*tombstone, value.clone())))
-        .collect();
-    check_open(&disk, 4096 * files.len(), &mut |main, sub, tombstone, value| {
-        let (was_tombstone, was) = &written[&(main, sub)];
-        assert!(
-            *was_tombstone == tombstone && was == value,
-            "{main}.{sub} is not what was written"
-        );
+
+    let written = &workload.model.revisions;
+    check_open(&disk, ASSUMED_FILE_BYTES * names.len(), &mut |main, sub, is_tombstone, value| {
+        let (_, was_tombstone, written_value) = &written[&(main, sub)];
+        let is_same = *was_tombstone == is_tombstone && written_value == value;
+        assert!(is_same, "{main}.{sub} is not what was written");
     });
 }
 
+/// Runs the workload, interrupted by power losses and kills of the process.
 fn check_crashes(choices: &mut FuzzInput<'_>) {
-    let mut load = Workload::new(fresh_disk(), Rng::new(choices)).expect("a healthy disk");
+    let mut workload = Workload::new(fresh_disk(), Rng::new(choices)).expect("a healthy disk");
+
     let mut steps = 0;
-    while !load.rng.is_done() && steps < 150 {
+    while !workload.rng.is_done() && steps < STEPS_MAX {
         steps += 1;
-        if load.rng.one_in(12) {
-            let mut disk = load.disk.clone();
-            if load.rng.one_in(4) {
-                disk.kill(load.rng.next_u64());
-            } else {
-                disk.crash(load.rng.next_u64());
-            }
-            load.restart(disk, "after a crash");
+        if workload.rng.one_in(12) {
+            crash_and_restart(&mut workload);
         } else {
-            load.step().expect("a healthy disk");
+            workload.step().expect("a healthy disk");
         }
     }
-    load.assert_matches_model();
-    load.restart(load.disk.snapshot_image(), "at the end");
-    let live = load.model.live(load.model.applied, &load.model.dead);
-    assert_eq!(scan(&load.log, (0, 0), i64::MAX), Ok(live));
-    assert_eq!(tables(&load.log), load.model.tables[&load.model.applied]);
+    workload.assert_matches_model();
+
+    let disk = workload.disk.snapshot_image();
+    workload.restart(disk, "at the end");
+
+    let model = &workload.model;
+    let live = model.live(model.applied, &model.dead);
+    assert_eq!(scan(&workload.log, (0, 0), i64::MAX), Ok(live));
+    assert_eq!(tables(&workload.log), model.tables[&model.applied]);
+}
+
+fn crash_and_restart(workload: &mut Workload) {
+    let is_kill = workload.rng.one_in(4);
+    let seed = workload.rng.next_u64();
+
+    let mut disk = workload.disk.clone();
+    if is_kill {
+        disk.kill(seed);
+    } else {
+        disk.crash(seed);
+    }
+
+    workload.restart(disk, "after a crash");
 }
