@@ -14,25 +14,30 @@ use sim::{Sim, base_config};
 #[path = "../../src/raft/tests/sim/mod.rs"]
 mod sim;
 
+const HOSTS_MAX: usize = 7;
+const STEPS_MAX: usize = 400;
+
 pub fn body(bytes: &[u8]) {
     let mut choices = FuzzInput::new(bytes);
-    let count = 1 + choices.below(7) as u64;
-    let voters: Vec<u64> = (1..=1 + choices.below(count as usize) as u64).collect();
-    let heals = choices.one_in(4);
-    let mut group = Group {
-        sim: Sim::new(count, &voters, generate_config(&mut choices)),
-        count,
-        committed: BTreeMap::new(),
-        serial: 0,
-    };
+    let host_count = 1 + choices.below(HOSTS_MAX) as u64;
+    let voter_count = 1 + choices.below(host_count as usize) as u64;
+    let checks_liveness = choices.one_in(4);
+    let config = generate_config(&mut choices);
+
+    let voters: Vec<u64> = (1..=voter_count).collect();
+    let sim = Sim::new(host_count, &voters, config);
+    let mut group = Group { sim, host_count, committed: BTreeMap::new(), serial: 0 };
+
     let mut steps = 0;
-    while !choices.is_done() && steps < 400 {
+    while !choices.is_done() && steps < STEPS_MAX {
         steps += 1;
         group.step(&mut choices);
         group.check();
     }
-    if heals {
+
+    if checks_liveness {
         group.sim.assert_makes_progress();
+
         // Hosts may have restarted meanwhile, which resets their commit indexes.
         group.committed.clear();
         group.check();
@@ -41,16 +46,19 @@ pub fn body(bytes: &[u8]) {
 
 fn generate_config(choices: &mut FuzzInput<'_>) -> Config {
     let switches = choices.byte();
-    let bytes = [0, 40, 1 << 20][choices.below(3)];
+    let bytes_max: u64 = [0, 40, 1 << 20][choices.below(3)];
+    let seed = u64::from(choices.byte());
+    let inflight_messages_max = 1 + choices.below(3);
+
     Config {
         check_quorum: switches & 1 != 0,
         pre_vote: switches & 2 != 0,
         async_storage_writes: switches & 4 != 0,
         step_down_on_removal: switches & 8 != 0,
-        seed: u64::from(choices.byte()),
-        inflight_messages_max: 1 + choices.below(3),
-        message_bytes_max: bytes,
-        committed_bytes_max: bytes.max(1),
+        seed,
+        inflight_messages_max,
+        message_bytes_max: bytes_max,
+        committed_bytes_max: bytes_max.max(1),
         election_ticks: 5,
         ..base_config()
     }
@@ -58,70 +66,51 @@ fn generate_config(choices: &mut FuzzInput<'_>) -> Config {
 
 struct Group {
     sim: Sim,
-    count: u64,
+    /// Number of hosts. Their IDs count from 1.
+    host_count: u64,
     /// Highest commit index of each host since it started.
     committed: BTreeMap<u64, Index>,
+    /// Number of proposals and reads so far, which makes the text of each unique.
     serial: u32,
 }
 
 impl Group {
     fn step(&mut self, choices: &mut FuzzInput<'_>) {
-        let kind = choices.byte();
-        let n = 1 + choices.below(self.count as usize) as u64;
-        let in_flight = self.sim.network.len();
-        match kind % 64 {
-            0..=7 => self.sim.tick(n, 1),
-            8..=19 => self.sim.process_ready(n),
-            20..=25 => self.sim.step_append_thread(n),
-            26..=31 => self.sim.step_apply_thread(n),
-            32..=44 if in_flight > 0 => {
-                let index = usize::from(choices.byte()) % in_flight;
-                self.sim.deliver(index);
-            }
-            45..=46 if in_flight > 0 => {
-                let index = usize::from(choices.byte()) % in_flight;
-                drop(self.sim.network.remove(index));
-            }
-            47..=48 if in_flight > 0 => {
-                let index = usize::from(choices.byte()) % in_flight;
-                let again = self.sim.network[index].clone();
-                self.sim.network.push(again);
-            }
-            32..=48 => {}
-            49 | 50 => self.sim.raw(n).campaign(),
+        let kind = choices.byte() % 64;
+        let host = self.pick_host(choices);
+
+        match kind {
+            0..=7 => self.sim.tick(host, 1),
+            8..=19 => self.sim.process_ready(host),
+            20..=25 => self.sim.step_append_thread(host),
+            26..=31 => self.sim.step_apply_thread(host),
+            32..=44 => self.deliver_message(choices),
+            45 | 46 => self.drop_message(choices),
+            47 | 48 => self.duplicate_message(choices),
+            49 | 50 => self.sim.raw(host).campaign(),
             51 | 52 => {
-                self.serial += 1;
-                let text = format!("payload {}", self.serial);
-                self.sim.propose(n, &text);
+                let payload = self.unique_text("payload");
+                self.sim.propose(host, &payload);
             }
             53 => {
-                self.serial += 1;
-                let text = format!("read {}", self.serial);
-                self.sim.read(n, &text);
+                let context = self.unique_text("read");
+                self.sim.read(host, &context);
             }
-            54 => self.sim.raw(n).transfer_leader(NodeId(1 + choices.below(7) as u64)),
-            55 => self.sim.host(n).compact(),
+            54 => {
+                // The transferee may be a host that does not exist.
+                let transferee = NodeId(1 + choices.below(HOSTS_MAX) as u64);
+                self.sim.raw(host).transfer_leader(transferee);
+            }
+            55 => self.sim.host(host).compact(),
             56 => {
-                self.sim.crash(n);
-                self.committed.remove(&n);
+                self.sim.crash(host);
+                self.committed.remove(&host);
             }
-            57 => {
-                let peer = NodeId(1 + choices.below(self.count as usize) as u64);
-                match choices.byte() % 3 {
-                    0 => self.sim.raw(n).report_unreachable(peer),
-                    response => self.sim.raw(n).report_snapshot(peer, response == 1),
-                }
-            }
-            58 => self.sim.raw(n).forget_leader(),
-            59 | 60 => self.propose_change(n, choices),
-            61 => self.propose_joint_change(n, choices),
-            // A few hosts exchange messages until none is left. All other messages are lost.
-            62 => {
-                let some = choices.byte();
-                let all = self.sim.all_ids();
-                let some: Vec<u64> = all.into_iter().filter(|n| some >> n & 1 == 1).collect();
-                self.sim.settle(&some);
-            }
+            57 => self.report_on_peer(host, choices),
+            58 => self.sim.raw(host).forget_leader(),
+            59 | 60 => self.propose_change(host, choices),
+            61 => self.propose_joint_change(host, choices),
+            62 => self.settle_partition(choices),
             _ => {
                 let all = self.sim.all_ids();
                 self.sim.settle(&all);
@@ -129,42 +118,86 @@ impl Group {
         }
     }
 
-    fn propose_change(&mut self, n: u64, choices: &mut FuzzInput<'_>) {
-        let kinds = [
+    fn pick_host(&self, choices: &mut FuzzInput<'_>) -> u64 {
+        1 + choices.below(self.host_count as usize) as u64
+    }
+
+    /// The position of a message in flight. If there is none, returns `None` and takes no input.
+    fn pick_message(&self, choices: &mut FuzzInput<'_>) -> Option<usize> {
+        let in_flight = self.sim.network.len();
+        if in_flight == 0 {
+            return None;
+        }
+
+        Some(usize::from(choices.byte()) % in_flight)
+    }
+
+    fn deliver_message(&mut self, choices: &mut FuzzInput<'_>) {
+        let Some(position) = self.pick_message(choices) else { return };
+        self.sim.deliver(position);
+    }
+
+    fn drop_message(&mut self, choices: &mut FuzzInput<'_>) {
+        let Some(position) = self.pick_message(choices) else { return };
+        drop(self.sim.network.remove(position));
+    }
+
+    fn duplicate_message(&mut self, choices: &mut FuzzInput<'_>) {
+        let Some(position) = self.pick_message(choices) else { return };
+        let duplicate = self.sim.network[position].clone();
+        self.sim.network.push(duplicate);
+    }
+
+    fn unique_text(&mut self, prefix: &str) -> String {
+        self.serial += 1;
+        format!("{prefix} {}", self.serial)
+    }
+
+    /// Reports to `host` that a peer is unreachable, or that a snapshot transfer to it has ended.
+    fn report_on_peer(&mut self, host: u64, choices: &mut FuzzInput<'_>) {
+        let peer = NodeId(self.pick_host(choices));
+        match choices.byte() % 3 {
+            0 => self.sim.raw(host).report_unreachable(peer),
+            outcome => self.sim.raw(host).report_snapshot(peer, outcome == 1),
+        }
+    }
+
+    /// Has a few hosts exchange messages until none is left. All other messages are lost.
+    fn settle_partition(&mut self, choices: &mut FuzzInput<'_>) {
+        let mask = choices.byte();
+        let mut partition = self.sim.all_ids();
+        partition.retain(|host| mask >> *host & 1 == 1);
+
+        self.sim.settle(&partition);
+    }
+
+    fn propose_change(&mut self, host: u64, choices: &mut FuzzInput<'_>) {
+        const KINDS: [ConfChangeKind; 4] = [
             ConfChangeKind::AddNode,
             ConfChangeKind::RemoveNode,
             ConfChangeKind::AddLearnerNode,
             ConfChangeKind::UpdateNode,
         ];
-        let kind = kinds[choices.below(4)];
-        let node_id = NodeId(1 + choices.below(self.count as usize) as u64);
+
+        let kind = KINDS[choices.below(KINDS.len())];
+        let node_id = NodeId(self.pick_host(choices));
+
         let change = ConfChange { kind, node_id, ..ConfChange::default() };
-        let _ = self.sim.raw(n).propose_conf_change(change);
+        let _ = self.sim.raw(host).propose_conf_change(change);
     }
 
-    /// Replaces a member by another one in one change, or leaves a joint configuration.
-    fn propose_joint_change(&mut self, n: u64, choices: &mut FuzzInput<'_>) {
-        let add = choices.below(self.count as usize);
-        let remove = choices.below(self.count as usize);
-        let single = |kind, at: usize| ConfChangeSingle { kind, node_id: NodeId(1 + at as u64) };
-        let change = if add == remove {
+    /// Replaces a voter by another one in one change, or leaves a joint configuration.
+    fn propose_joint_change(&mut self, host: u64, choices: &mut FuzzInput<'_>) {
+        let added = NodeId(self.pick_host(choices));
+        let removed = NodeId(self.pick_host(choices));
+
+        // The empty change leaves a joint configuration.
+        let change = if added == removed {
             ConfChangeV2::default()
         } else {
-            let gone = [ConfChangeKind::RemoveNode, ConfChangeKind::AddLearnerNode];
-            ConfChangeV2 {
-                transition: [
-                    ConfChangeTransition::Auto,
-                    ConfChangeTransition::JointImplicit,
-                    ConfChangeTransition::JointExplicit,
-                ][choices.below(3)],
-                changes: vec![
-                    single(ConfChangeKind::AddNode, add),
-                    single(gone[choices.below(2)], remove),
-                ],
-                ..ConfChangeV2::default()
-            }
+            generate_replacement(added, removed, choices)
         };
-        let _ = self.sim.raw(n).propose_conf_change(change);
+        let _ = self.sim.raw(host).propose_conf_change(change);
     }
 
     /// Checks election safety, leader completeness and state machine safety with the group's own
@@ -172,10 +205,35 @@ impl Group {
     fn check(&mut self) {
         self.sim.check_invariants();
         self.sim.check_log_matching();
-        for n in 1..=self.count {
-            let now = self.sim.raw(n).committed();
-            let before = self.committed.insert(n, now).unwrap_or_default();
-            assert!(before <= now, "commit of {n} fell from {before} to {now}");
+
+        for host in 1..=self.host_count {
+            let now = self.sim.raw(host).committed();
+            let before = self.committed.insert(host, now).unwrap_or_default();
+            assert!(before <= now, "commit of {host} fell from {before} to {now}");
         }
     }
+}
+
+/// A change that adds one voter, and removes another one or demotes it to a learner.
+fn generate_replacement(
+    added: NodeId,
+    removed: NodeId,
+    choices: &mut FuzzInput<'_>,
+) -> ConfChangeV2 {
+    const TRANSITIONS: [ConfChangeTransition; 3] = [
+        ConfChangeTransition::Auto,
+        ConfChangeTransition::JointImplicit,
+        ConfChangeTransition::JointExplicit,
+    ];
+    const REMOVALS: [ConfChangeKind; 2] =
+        [ConfChangeKind::RemoveNode, ConfChangeKind::AddLearnerNode];
+
+    let transition = TRANSITIONS[choices.below(TRANSITIONS.len())];
+    let removal = REMOVALS[choices.below(REMOVALS.len())];
+
+    let changes = vec![
+        ConfChangeSingle { kind: ConfChangeKind::AddNode, node_id: added },
+        ConfChangeSingle { kind: removal, node_id: removed },
+    ];
+    ConfChangeV2 { transition, changes, ..ConfChangeV2::default() }
 }

@@ -19,25 +19,30 @@ const SELF: NodeId = NodeId(1);
 const LEADER: NodeId = NodeId(2);
 const RIVAL: NodeId = NodeId(3);
 
+const STEPS_MAX: usize = 300;
+
 pub fn body(bytes: &[u8]) {
     let mut choices = FuzzInput::new(bytes);
     let mut follower = Follower::new(choices.byte());
+
     let mut steps = 0;
-    while !choices.is_done() && steps < 300 {
+    while !choices.is_done() && steps < STEPS_MAX {
         steps += 1;
         follower.step(&mut choices);
-        follower.compare();
+        follower.compare_with_model();
     }
+
     while follower.complete_append() || follower.complete_apply() {
-        follower.compare();
+        follower.compare_with_model();
     }
+
     let model = &follower.model;
-    let wanted = model.committed.max(model.applied);
-    assert_eq!(follower.raw.applied().0, wanted, "a committed entry is never applied");
+    let expected = model.committed.max(model.applied);
+    assert_eq!(follower.raw.applied().0, expected, "a committed entry is never applied");
 }
 
 /// A naive log. `base` is the index of the last compacted entry.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone)]
 struct NaiveLog {
     base: u64,
     base_term: u64,
@@ -45,6 +50,11 @@ struct NaiveLog {
 }
 
 impl NaiveLog {
+    /// The empty log after a snapshot.
+    fn after(base: u64, base_term: u64) -> NaiveLog {
+        NaiveLog { base, base_term, entries: Vec::new() }
+    }
+
     fn last(&self) -> u64 {
         self.base + self.entries.len() as u64
     }
@@ -53,12 +63,13 @@ impl NaiveLog {
         if index == self.base {
             return Some(self.base_term);
         }
-        let at = index.checked_sub(self.base + 1)?;
-        self.entries.get(at as usize).map(|entry| entry.term.0)
+
+        self.entry(index).map(|entry| entry.term.0)
     }
 
     fn entry(&self, index: u64) -> Option<&Entry> {
-        self.entries.get(index.checked_sub(self.base + 1)? as usize)
+        let position = index.checked_sub(self.base + 1)?;
+        self.entries.get(position as usize)
     }
 
     /// Entries `low..=high`.
@@ -88,76 +99,134 @@ impl NaiveLog {
     }
 }
 
-#[derive(Default)]
 struct FollowerModel {
     /// The follower's log as it is in memory, whether written or not.
     log: NaiveLog,
     committed: u64,
-    /// Index of the last entry that was handed to the application. `applied` is the last that it
-    /// acknowledged.
+    /// Index of the last entry that was handed to the application.
     applying: u64,
+    /// Index of the last entry that the application has acknowledged.
     applied: u64,
 }
 
+impl FollowerModel {
+    /// The state of a follower that starts with this log and commit index.
+    fn new(log: NaiveLog, committed: u64) -> FollowerModel {
+        let base = log.base;
+        FollowerModel { log, committed: committed.max(base), applying: base, applied: base }
+    }
+
+    /// Handles an append. If it is rejected, returns the hint for the leader: index and term.
+    fn append(
+        &mut self,
+        prev: u64,
+        prev_term: u64,
+        entries: &[Entry],
+        commit: u64,
+    ) -> Option<(u64, u64)> {
+        if prev < self.committed {
+            return None;
+        }
+        if self.log.term(prev) != Some(prev_term) {
+            return Some(self.rejection_hint(prev, prev_term));
+        }
+
+        let differs = |entry: &Entry| self.log.term(entry.index.0) != Some(entry.term.0);
+        if let Some(first_new) = entries.iter().position(differs) {
+            let index = entries[first_new].index.0;
+            assert!(index > self.committed, "the model's leaders keep what is committed");
+            self.log.append(&entries[first_new..]);
+        }
+
+        let last_matching = prev + entries.len() as u64;
+        self.committed = self.committed.max(commit.min(last_matching));
+        None
+    }
+
+    /// The last index up to `prev` whose term is at most `prev_term`, and that term.
+    fn rejection_hint(&self, prev: u64, prev_term: u64) -> (u64, u64) {
+        let mut index = prev.min(self.log.last());
+        while self.log.term(index).is_some_and(|term| term > prev_term) {
+            index -= 1;
+        }
+        (index, self.log.term(index).unwrap_or(0))
+    }
+
+    /// Handles a snapshot. It replaces the log only if the log lacks its last entry.
+    fn restore(&mut self, index: u64, term: u64) {
+        if index <= self.committed {
+            return;
+        }
+
+        self.committed = index;
+        if self.log.term(index) != Some(term) {
+            self.log = NaiveLog::after(index, term);
+        }
+    }
+}
+
+/// The follower under test, with its model, its disk and the current leader.
 struct Follower {
     raw: RawNode,
-    model: FollowerModel,
-    disk: NaiveLog,
-    hard: HardState,
-    appends: VecDeque<Message>,
-    applies: VecDeque<Message>,
-    /// The log of the leader of `term`. Entries up to index `final_to` are committed, so every
-    /// later leader has them too.
-    leader: NaiveLog,
-    term: u64,
-    final_to: u64,
+    /// The byte from which [`config`] derives the configuration.
     settings: u8,
+    model: FollowerModel,
+
+    disk: NaiveLog,
+    disk_hard_state: HardState,
+    /// Storage work that has not completed, oldest first.
+    appends: VecDeque<Message>,
+    /// Apply work that has not completed, oldest first.
+    applies: VecDeque<Message>,
+
+    /// The log of the leader of `term`.
+    leader: NaiveLog,
+    /// The leader's commit index. Every later leader has the entries up to it, too.
+    leader_commit: u64,
+    term: u64,
+    /// Counts the leader's entries, so that their data differs in content and length.
     serial: u8,
 }
 
 impl Follower {
     fn new(settings: u8) -> Follower {
         let storage = MemStorage::from_snapshot(snapshot(1, 1));
-        let naive_log = NaiveLog { base: 1, base_term: 1, entries: Vec::new() };
+        let log = NaiveLog::after(1, 1);
+
         Follower {
             raw: RawNode::new(config(settings), storage).expect("a valid disk"),
-            model: FollowerModel { log: naive_log.clone(), committed: 1, applying: 1, applied: 1 },
-            disk: naive_log.clone(),
-            hard: HardState::default(),
+            settings,
+            model: FollowerModel::new(log.clone(), 1),
+            disk: log.clone(),
+            disk_hard_state: HardState::default(),
             appends: VecDeque::new(),
             applies: VecDeque::new(),
-            leader: naive_log,
+            leader: log,
+            leader_commit: 1,
             term: 1,
-            final_to: 1,
-            settings,
             serial: 0,
         }
     }
 
     fn step(&mut self, choices: &mut FuzzInput<'_>) {
         match choices.byte() % 16 {
-            0..=3 => self.append(choices),
-            4 => self.new_leader(choices),
-            5 => {
-                // The leader appends and commits, possibly without the follower learning of it.
-                self.extend(1 + choices.below(3));
-                self.final_to += choices.below(4) as u64;
-                self.final_to = self.final_to.min(self.leader.last());
-            }
+            0..=3 => self.send_append(choices),
+            4 => self.elect_leader(choices),
+            5 => self.advance_leader(choices),
             6..=8 => self.process_ready(),
             9 | 10 => drop(self.complete_append()),
             11 | 12 => drop(self.complete_apply()),
-            13 => self.snapshot(choices),
+            13 => self.send_snapshot(choices),
             14 => match choices.byte() % 4 {
                 0 => self.crash(),
-                1 => self.vote(choices),
+                1 => self.request_vote(choices),
                 _ => self.compact(choices),
             },
-            _ => self.heartbeat(choices),
+            _ => self.send_heartbeat(choices),
         }
     }
 
-    fn extend(&mut self, count: usize) {
+    fn extend_leader_log(&mut self, count: usize) {
         for _ in 0..count {
             self.serial = self.serial.wrapping_add(1);
             let index = Index(self.leader.last() + 1);
@@ -167,22 +236,37 @@ impl Follower {
         }
     }
 
-    /// Elects a new leader. Its log has all entries up to `final_to`, followed by any prefix of the
-    /// old leader's or the follower's later entries.
-    fn new_leader(&mut self, choices: &mut FuzzInput<'_>) {
+    /// Has the leader append and commit, without telling the follower.
+    fn advance_leader(&mut self, choices: &mut FuzzInput<'_>) {
+        self.extend_leader_log(1 + choices.below(3));
+
+        let commit = self.leader_commit + choices.below(4) as u64;
+        self.leader_commit = commit.min(self.leader.last());
+    }
+
+    /// Elects a new leader. Its log has all committed entries, followed by any prefix of the old
+    /// leader's or the follower's later entries.
+    fn elect_leader(&mut self, choices: &mut FuzzInput<'_>) {
         self.term += 1 + choices.below(2) as u64;
-        if choices.bool() {
-            let own = self.model.log.range(self.leader.base + 1, self.model.log.last());
-            let agrees = self.model.log.last() >= self.final_to
-                && self.model.log.base <= self.leader.base
-                && self.model.log.entry(self.final_to) == self.leader.entry(self.final_to);
-            if agrees {
-                self.leader.entries = own;
-            }
+
+        let copies_follower = choices.bool();
+        if copies_follower && self.has_all_committed_entries() {
+            let log = &self.model.log;
+            self.leader.entries = log.range(self.leader.base + 1, log.last());
         }
-        let free = self.leader.last() - self.final_to;
-        self.leader.truncate(self.final_to + choices.below(free as usize + 1) as u64);
-        self.extend(1);
+
+        let uncommitted = self.leader.last() - self.leader_commit;
+        let kept = choices.below(uncommitted as usize + 1) as u64;
+        self.leader.truncate(self.leader_commit + kept);
+        self.extend_leader_log(1);
+    }
+
+    /// Whether the follower's log has every committed entry of the leader's, uncompacted.
+    fn has_all_committed_entries(&self) -> bool {
+        let log = &self.model.log;
+        log.last() >= self.leader_commit
+            && log.base <= self.leader.base
+            && log.entry(self.leader_commit) == self.leader.entry(self.leader_commit)
     }
 
     fn message(&self, kind: MessageKind, from: NodeId) -> Message {
@@ -190,141 +274,129 @@ impl Follower {
     }
 
     /// Sends any slice of the leader's log, including a stale one or one too far ahead.
-    fn append(&mut self, choices: &mut FuzzInput<'_>) {
-        self.extend(choices.below(3));
-        let back = choices.below((self.leader.last() - self.leader.base) as usize + 1) as u64;
-        let prev = if choices.bool() {
+    fn send_append(&mut self, choices: &mut FuzzInput<'_>) {
+        self.extend_leader_log(choices.below(3));
+
+        let back = choices.below(self.leader.entries.len() + 1) as u64;
+        let continues_follower_log = choices.bool();
+        let prev = if continues_follower_log {
             self.model.log.last().clamp(self.leader.base, self.leader.last())
         } else {
             self.leader.last() - back
         };
+        let prev_term = self.leader.term(prev).expect("an index of the leader's log");
+
         let count = choices.below(6) as u64;
         let entries = self.leader.range(prev + 1, (prev + count).min(self.leader.last()));
-        let commit = self.final_to - (choices.below(3) as u64).min(self.final_to);
-        let log_term = self.leader.term(prev).expect("an index of the leader's log");
+        let commit = self.leader_commit.saturating_sub(choices.below(3) as u64);
+
+        let rejection = self.model.append(prev, prev_term, &entries, commit);
         let message = Message {
             index: Index(prev),
-            log_term: Term(log_term),
-            entries: entries.clone(),
+            log_term: Term(prev_term),
+            entries,
             commit: Index(commit),
             ..self.message(MessageKind::App, LEADER)
         };
-        let rejected = self.model_append(prev, log_term, &entries, commit);
         self.raw.step(message).expect("a leader's message");
-        if let Some((hint, hint_term)) = rejected {
-            let found =
-                self.drain(|message| message.kind == MessageKind::AppResp && message.reject);
-            let last = found.last().expect("a rejection is sent");
-            assert_eq!((last.index.0, last.reject_hint.0), (prev, hint), "where to probe next");
-            assert_eq!(last.log_term.0, hint_term, "the term there");
+
+        if let Some((hint, hint_term)) = rejection {
+            self.check_rejection(prev, hint, hint_term);
         }
     }
 
-    /// Appends to the model. If the model rejects the append, returns the hint for the leader:
-    /// index and term.
-    fn model_append(
-        &mut self,
-        prev: u64,
-        prev_term: u64,
-        entries: &[Entry],
-        commit: u64,
-    ) -> Option<(u64, u64)> {
-        let model = &mut self.model;
-        if prev < model.committed {
-            return None;
-        }
-        if model.log.term(prev) != Some(prev_term) {
-            // The hint is the last index up to `prev` whose term is not greater, found one entry at
-            // a time.
-            let mut at = prev.min(model.log.last());
-            while model.log.term(at).is_some_and(|term| term > prev_term) {
-                at -= 1;
-            }
-            return Some((at, model.log.term(at).unwrap_or(0)));
-        }
-        let differs = |entry: &&Entry| model.log.term(entry.index.0) != Some(entry.term.0);
-        if let Some(first) = entries.iter().find(differs).map(|entry| entry.index.0) {
-            assert!(first > model.committed, "the model's leaders keep what is committed");
-            let from = entries.iter().position(|entry| entry.index.0 == first).expect("just found");
-            model.log.append(&entries[from..]);
-        }
-        model.committed = model.committed.max(commit.min(prev + entries.len() as u64));
-        None
+    fn check_rejection(&mut self, prev: u64, hint: u64, hint_term: u64) {
+        let rejections =
+            self.responses(|message| message.kind == MessageKind::AppResp && message.reject);
+        let last = rejections.last().expect("a rejection is sent");
+
+        assert_eq!((last.index.0, last.reject_hint.0), (prev, hint), "where to probe next");
+        assert_eq!(last.log_term.0, hint_term, "the term there");
     }
 
-    fn heartbeat(&mut self, choices: &mut FuzzInput<'_>) {
-        // A leader sends no commit index beyond the entries that it knows to match.
-        let mut matching = self.leader.base;
-        while matching < self.leader.last().min(self.model.log.last())
-            && self.leader.entry(matching + 1) == self.model.log.entry(matching + 1)
-        {
-            matching += 1;
-        }
+    fn send_heartbeat(&mut self, choices: &mut FuzzInput<'_>) {
+        // `last_matching_index` compares the logs from the leader's first entry on.
         if self.model.log.base > self.leader.base {
             return;
         }
-        let commit = self.final_to.min(matching).saturating_sub(choices.below(2) as u64);
+
+        // A leader sends no commit index beyond the entries that it knows to match.
+        let commit_max = self.leader_commit.min(self.last_matching_index());
+        let commit = commit_max.saturating_sub(choices.below(2) as u64);
+        self.model.committed = self.model.committed.max(commit);
+
         let message =
             Message { commit: Index(commit), ..self.message(MessageKind::Heartbeat, LEADER) };
-        self.model.committed = self.model.committed.max(commit);
         self.raw.step(message).expect("a leader's message");
     }
 
-    fn snapshot(&mut self, choices: &mut FuzzInput<'_>) {
-        let available = (self.final_to - self.leader.base) as usize;
-        let index = self.final_to - choices.below(available.min(200) + 1) as u64;
+    /// The index up to which the logs of leader and follower are equal.
+    fn last_matching_index(&self) -> u64 {
+        let log = &self.model.log;
+        let last_in_both = self.leader.last().min(log.last());
+
+        let mut index = self.leader.base;
+        while index < last_in_both && self.leader.entry(index + 1) == log.entry(index + 1) {
+            index += 1;
+        }
+        index
+    }
+
+    /// Sends a snapshot at a committed index, which may be older than the follower's log.
+    fn send_snapshot(&mut self, choices: &mut FuzzInput<'_>) {
+        let committed_count = (self.leader_commit - self.leader.base) as usize;
+        let back = choices.below(committed_count.min(200) + 1) as u64;
+        let index = self.leader_commit - back;
         let term = self.leader.term(index).expect("an index of the leader's log");
-        let snapshot = snapshot(index, term);
+
+        self.model.restore(index, term);
         let message = Message {
-            snapshot: Some(Box::new(snapshot)),
+            snapshot: Some(Box::new(snapshot(index, term))),
             ..self.message(MessageKind::Snap, LEADER)
         };
-        let model = &mut self.model;
-        if index > model.committed {
-            model.committed = index;
-            if model.log.term(index) != Some(term) {
-                model.log = NaiveLog { base: index, base_term: term, entries: Vec::new() };
-            }
-        }
         self.raw.step(message).expect("a leader's message");
     }
 
     /// Has a rival request a vote, which the follower grants only if the rival's log is at least as
     /// up to date as its own.
-    fn vote(&mut self, choices: &mut FuzzInput<'_>) {
-        self.term += 1;
-        let log = &self.model.log;
-        let last = log.last();
-        let last_term = log.term(log.last()).expect("known");
+    fn request_vote(&mut self, choices: &mut FuzzInput<'_>) {
+        let last = self.model.log.last();
+        let last_term = self.model.log.term(last).expect("known");
+
+        // The rival's last entry is within two indexes and one term of the follower's.
         let index = (last + 2).saturating_sub(choices.below(5) as u64);
         let log_term = (last_term + 1).saturating_sub(choices.below(3) as u64);
+
+        self.term += 1;
         let message = Message {
             index: Index(index),
             log_term: Term(log_term),
             ..self.message(MessageKind::Vote, RIVAL)
         };
         self.raw.step(message).expect("a rival's message");
-        let responses = self.drain(|message| message.kind == MessageKind::VoteResp);
+
+        let responses = self.responses(|message| message.kind == MessageKind::VoteResp);
         let response = responses.last().expect("a vote request gets a response");
-        assert_eq!(
-            response.reject,
-            (log_term, index) < (last_term, last),
-            "vote for {log_term}/{index}"
-        );
+        let is_rival_behind = (log_term, index) < (last_term, last);
+        assert_eq!(response.reject, is_rival_behind, "vote for {log_term}/{index}");
+
         // The next leader has a term of its own.
         self.term += 1;
-        self.extend(1);
+        self.extend_leader_log(1);
     }
 
-    /// Processes all work and returns the responses that `wanted` selects, including those that
-    /// wait for the disk.
-    fn drain(&mut self, wanted: impl Fn(&Message) -> bool) -> Vec<Message> {
-        let queued = self.appends.len();
-        let mut found = self.process_ready_and_collect();
-        let waiting = self.appends.iter().skip(queued).flat_map(|work| work.responses.iter());
-        found.extend(waiting.cloned());
-        found.retain(|message| wanted(message));
-        found
+    /// Processes every `Ready` and returns the new responses that `is_wanted` selects, including
+    /// those that wait for the disk.
+    fn responses(&mut self, is_wanted: impl Fn(&Message) -> bool) -> Vec<Message> {
+        let queued_before = self.appends.len();
+        let mut responses = self.process_ready_and_collect();
+
+        for work in self.appends.iter().skip(queued_before) {
+            responses.extend(work.responses.iter().cloned());
+        }
+
+        responses.retain(|message| is_wanted(message));
+        responses
     }
 
     fn process_ready(&mut self) {
@@ -344,28 +416,29 @@ impl Follower {
                 }
             }
         }
-        // Every entry of the log is on disk, or in the disk's queue in this order.
-        let mut naive_log = self.disk.clone();
+
+        self.check_queued_appends();
+        sent
+    }
+
+    /// Checks that the disk will have the follower's log once all storage work has completed.
+    fn check_queued_appends(&self) {
+        let mut future_disk = self.disk.clone();
         for work in &self.appends {
             if let Some(snapshot) = &work.snapshot {
-                naive_log = NaiveLog {
-                    base: snapshot.index.0,
-                    base_term: snapshot.term.0,
-                    entries: Vec::new(),
-                };
+                future_disk = NaiveLog::after(snapshot.index.0, snapshot.term.0);
             }
-            naive_log.append(&work.entries);
+            future_disk.append(&work.entries);
         }
+
         let log = &self.model.log;
-        assert_eq!(naive_log.last(), log.last(), "the disk's last entry");
-        for index in log.base.max(naive_log.base) + 1..=log.last() {
-            assert_eq!(
-                naive_log.entry(index),
-                log.entry(index),
-                "entry {index} on its way to the disk"
-            );
+        assert_eq!(future_disk.last(), log.last(), "the disk's last entry");
+
+        let first = log.base.max(future_disk.base) + 1;
+        for index in first..=log.last() {
+            let queued = future_disk.entry(index);
+            assert_eq!(queued, log.entry(index), "entry {index} on its way to the disk");
         }
-        sent
     }
 
     /// Hands entries to the application. They are committed, durable, and follow the entries that
@@ -377,8 +450,10 @@ impl Follower {
             assert!(index <= self.model.committed, "{index} is not committed");
             assert_eq!(Some(entry), self.model.log.entry(index), "handed out something else");
             assert_eq!(Some(entry), self.disk.entry(index), "{index} is not on disk");
+
             self.model.applying = index;
         }
+
         self.applies.push_back(work);
     }
 
@@ -386,22 +461,9 @@ impl Follower {
     fn complete_append(&mut self) -> bool {
         self.process_ready();
         let Some(work) = self.appends.pop_front() else { return false };
-        let hard = HardState { term: work.term, vote: work.vote, commit: work.commit };
-        let storage = self.raw.storage_mut();
-        if !hard.is_empty() {
-            storage.set_hard_state(hard);
-            self.hard = hard;
-        }
-        if let Some(snapshot) = &work.snapshot {
-            storage.apply_snapshot((**snapshot).clone()).expect("newer than the one before");
-            let base = snapshot.index.0;
-            let base_term = snapshot.term.0;
-            self.disk = NaiveLog { base, base_term, entries: Vec::new() };
-            self.model.applied = self.model.applied.max(base);
-            self.model.applying = self.model.applying.max(base);
-        }
-        self.raw.storage_mut().append(work.entries.clone());
-        self.disk.append(&work.entries);
+
+        self.write_to_disk(&work);
+
         for response in work.responses {
             if response.to == SELF {
                 self.raw.step(response).expect("our own acknowledgement");
@@ -412,17 +474,45 @@ impl Follower {
         true
     }
 
+    /// Writes the hard state, snapshot and entries of a storage task to the node's storage and to
+    /// the model of the disk.
+    fn write_to_disk(&mut self, work: &Message) {
+        let storage = self.raw.storage_mut();
+
+        let hard_state = HardState { term: work.term, vote: work.vote, commit: work.commit };
+        if !hard_state.is_empty() {
+            storage.set_hard_state(hard_state);
+            self.disk_hard_state = hard_state;
+        }
+
+        if let Some(snapshot) = &work.snapshot {
+            storage.apply_snapshot((**snapshot).clone()).expect("newer than the one before");
+
+            let index = snapshot.index.0;
+            self.disk = NaiveLog::after(index, snapshot.term.0);
+            self.model.applied = self.model.applied.max(index);
+            self.model.applying = self.model.applying.max(index);
+        }
+
+        storage.append(work.entries.clone());
+        self.disk.append(&work.entries);
+    }
+
     /// Checks an acknowledgement sent to the leader: all entries up to its index are on disk and
     /// match the leader's. One from an older term is not checked. It was true before the follower
     /// learned of a newer leader, and every vote since then took these entries into account.
     fn check_ack(&self, response: &Message) {
-        let index = response.index.0;
         if response.term != self.raw.term() {
             return;
         }
+
+        let index = response.index.0;
         assert!(self.disk.last() >= index, "{index} is acknowledged and not on disk");
-        if response.term.0 == self.term && response.to == LEADER && index >= self.disk.base {
-            for at in self.disk.base.max(self.leader.base) + 1..=index {
+
+        let is_for_current_leader = response.term.0 == self.term && response.to == LEADER;
+        if is_for_current_leader && index >= self.disk.base {
+            let first = self.disk.base.max(self.leader.base) + 1;
+            for at in first..=index {
                 assert_eq!(self.disk.entry(at), self.leader.entry(at), "acknowledged {index}");
             }
         }
@@ -432,8 +522,10 @@ impl Follower {
     fn complete_apply(&mut self) -> bool {
         self.process_ready();
         let Some(work) = self.applies.pop_front() else { return false };
+
         let last = work.entries.last().expect("something to apply").index.0;
         self.model.applied = self.model.applied.max(last);
+
         for response in work.responses {
             self.raw.step(response).expect("our own acknowledgement");
         }
@@ -442,17 +534,16 @@ impl Follower {
 
     fn compact(&mut self, choices: &mut FuzzInput<'_>) {
         // A log is compacted only up to entries that are applied and on disk.
-        let most = self.model.applied.min(self.disk.last());
-        let back = choices.below(4) as u64;
-        let Some(index) = most.checked_sub(back).filter(|index| *index > self.disk.base) else {
-            return;
-        };
-        if self.model.log.term(index) != self.disk.term(index) {
+        let index_max = self.model.applied.min(self.disk.last());
+        let index = index_max.saturating_sub(choices.below(4) as u64);
+        if index <= self.disk.base || self.model.log.term(index) != self.disk.term(index) {
             return;
         }
+
         let storage = self.raw.storage_mut();
         storage.create_snapshot(Index(index), conf_state(), Bytes::new()).expect("a newer one");
         storage.compact(Index(index)).expect("an index of the log");
+
         self.disk.compact(index);
         if self.model.log.base < index {
             self.model.log.compact(index);
@@ -462,28 +553,25 @@ impl Follower {
     /// Restarts the follower with only the state of its disk.
     fn crash(&mut self) {
         let base = snapshot(self.disk.base, self.disk.base_term);
-        let storage = MemStorage::recovered(base, self.hard, self.disk.entries.clone());
+        let storage = MemStorage::recovered(base, self.disk_hard_state, self.disk.entries.clone());
         self.raw = RawNode::new(config(self.settings), storage).expect("what it had written");
+
         self.appends.clear();
         self.applies.clear();
-        let base = self.disk.base;
-        self.model = FollowerModel {
-            log: self.disk.clone(),
-            committed: self.hard.commit.0.max(base),
-            applying: base,
-            applied: base,
-        };
+        self.model = FollowerModel::new(self.disk.clone(), self.disk_hard_state.commit.0);
     }
 
-    fn compare(&self) {
+    fn compare_with_model(&self) {
         let raw = &self.raw;
         let model = &self.model;
         assert_eq!(raw.committed().0, model.committed, "committed");
         assert_eq!(raw.applied().0, model.applied, "applied");
         assert_eq!(raw.last_index().0, model.log.last(), "last");
+
         assert!(model.applied <= model.applying && model.applying <= model.committed);
         assert!(model.committed <= model.log.last(), "committed beyond the end");
         assert!(model.log.base <= model.applied.max(model.committed));
+
         for index in model.log.base..=model.log.last() + 1 {
             let term = raw.term_at(Index(index)).map(|term| term.0);
             assert_eq!(term, model.log.term(index), "term at {index}");
