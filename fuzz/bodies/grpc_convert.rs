@@ -2,7 +2,7 @@
 //! to a running node.
 
 use bytes::Bytes;
-use norn_node::{Command, CommandError, Config, Method};
+use norn_node::{CallId, Command, CommandError, Config, Error, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
@@ -10,13 +10,32 @@ use crate::choices::FuzzInput;
 use crate::memory;
 use crate::world::TestCluster;
 
+const CALLS_MAX: usize = 12;
+const TXN_DEPTH_MAX: u32 = 3;
+
+/// An empty field of two bytes can decode to a struct of a few hundred.
+const MEMORY_FACTOR: usize = 512;
+const FIXED_MEMORY_BYTES: usize = 16 << 10;
+
+const METHODS: [Method; 9] = [
+    Method::Range,
+    Method::Put,
+    Method::DeleteRange,
+    Method::Txn,
+    Method::Compact,
+    Method::LeaseGrant,
+    Method::LeaseTimeToLive,
+    Method::HashKv,
+    Method::Alarm,
+];
+
 /// Decodes a command of the log, or makes calls. The first byte selects which.
 pub fn body(bytes: &[u8]) {
     let mut choices = FuzzInput::new(bytes);
-    if !choices.one_in(4) {
-        check_command(choices.rest());
-    } else {
+    if choices.one_in(4) {
         check_calls(&mut choices);
+    } else {
+        check_command(choices.rest());
     }
 }
 
@@ -24,22 +43,26 @@ pub fn body(bytes: &[u8]) {
 /// the new bytes.
 fn check_command(bytes: &[u8]) {
     let body = Bytes::copy_from_slice(bytes);
-    // The factor 512 is for empty fields: two bytes can become a struct of a few hundred.
-    let decoded = memory::with_limit(bytes.len(), 512, 16 << 10, || Command::decode(body.clone()));
-    let whole = pb::InternalRaftRequest::decode(body);
+    let decoded = memory::with_limit(bytes.len(), MEMORY_FACTOR, FIXED_MEMORY_BYTES, || {
+        Command::decode(body.clone())
+    });
+    let reference = pb::InternalRaftRequest::decode(body);
+
     match decoded {
         Ok((header, command)) => {
-            let again = command.encode(&header);
-            assert_eq!(Command::decode(again.clone()), Ok((header.clone(), command.clone())));
-            let message = pb::InternalRaftRequest::decode(again).expect("our own encoding");
-            let head = message.header.clone().unwrap_or_default();
-            assert_eq!((head.id, head.auth_revision), (header.id, header.auth_revision));
+            let encoded = command.encode(&header);
+            assert_eq!(Command::decode(encoded.clone()), Ok((header.clone(), command.clone())));
+
+            let message = pb::InternalRaftRequest::decode(encoded).expect("our own encoding");
+            let message_header = message.header.clone().unwrap_or_default();
+            assert_eq!(message_header.id, header.id);
+            assert_eq!(message_header.auth_revision, header.auth_revision);
             assert_same_field(&command, &message);
         }
         Err(CommandError::Empty) => {
             // An empty command has no field that we know. It may have others.
-            if let Ok(whole) = whole {
-                assert!(whole.put.is_none() && whole.txn.is_none() && whole.alarm.is_none());
+            if let Ok(message) = reference {
+                assert!(message.put.is_none() && message.txn.is_none() && message.alarm.is_none());
             }
         }
         Err(CommandError::Malformed(_)) => {}
@@ -61,95 +84,19 @@ fn assert_same_field(command: &Command, message: &pb::InternalRaftRequest) {
     }
 }
 
-/// Makes calls to a single-node cluster. The node responds to each with the right message type and
-/// keeps serving. A rejected call changes nothing.
+/// Makes calls to a single-node cluster, which must keep serving.
 fn check_calls(choices: &mut FuzzInput<'_>) {
     let mut world = TestCluster::new(1, small_config);
     let id = world.run_until_serving();
+
     let mut count = 0;
-    while !choices.is_done() && count < 12 {
+    while !choices.is_done() && count < CALLS_MAX {
         count += 1;
-        let (method, request) = generate_call(choices);
-        let before = world.node(id).store().current();
-        match method {
-            Method::Range => {
-                check_call(
-                    &mut world,
-                    id,
-                    method,
-                    request,
-                    |r: pb::RangeResponse| r.header,
-                    before,
-                );
-            }
-            Method::Put => {
-                check_call(&mut world, id, method, request, |r: pb::PutResponse| r.header, before);
-            }
-            Method::DeleteRange => {
-                check_call(
-                    &mut world,
-                    id,
-                    method,
-                    request,
-                    |r: pb::DeleteRangeResponse| r.header,
-                    before,
-                );
-            }
-            Method::Txn => {
-                check_call(&mut world, id, method, request, |r: pb::TxnResponse| r.header, before);
-            }
-            Method::Compact => {
-                check_call(
-                    &mut world,
-                    id,
-                    method,
-                    request,
-                    |r: pb::CompactionResponse| r.header,
-                    before,
-                );
-            }
-            Method::LeaseGrant => {
-                check_call(
-                    &mut world,
-                    id,
-                    method,
-                    request,
-                    |r: pb::LeaseGrantResponse| r.header,
-                    before,
-                );
-            }
-            Method::LeaseTimeToLive => {
-                check_call(
-                    &mut world,
-                    id,
-                    method,
-                    request,
-                    |r: pb::LeaseTimeToLiveResponse| r.header,
-                    before,
-                );
-            }
-            Method::HashKv => {
-                check_call(
-                    &mut world,
-                    id,
-                    method,
-                    request,
-                    |r: pb::HashKvResponse| r.header,
-                    before,
-                );
-            }
-            _ => {
-                check_call(
-                    &mut world,
-                    id,
-                    method,
-                    request,
-                    |r: pb::AlarmResponse| r.header,
-                    before,
-                );
-            }
-        }
+        let method = METHODS[choices.below(METHODS.len())];
+        let request = generate_request(method, choices);
+        check_call(&mut world, id, method, request);
     }
+
     // The calls may have raised an alarm, and the node refuses writes while it lasts.
     if world.node(id).alarms().next().is_none() {
         world.put(id, "still", "here");
@@ -157,25 +104,18 @@ fn check_calls(choices: &mut FuzzInput<'_>) {
     }
 }
 
-fn check_call<M: Message + Default>(
-    world: &mut TestCluster,
-    id: u64,
-    method: Method,
-    request: Bytes,
-    header: impl Fn(M) -> Option<pb::ResponseHeader>,
-    before: i64,
-) {
-    let token = world.start_call_bytes(id, method, request);
-    let reply = world.wait_for_response::<M>(id, token);
+/// Makes one call. Its response has a current revision, and a rejected call changes nothing.
+fn check_call(world: &mut TestCluster, id: u64, method: Method, request: Bytes) {
+    let before = world.node(id).store().current();
+    let call_id = world.start_call_bytes(id, method, request);
+    let result = wait_for_header(world, id, method, call_id);
     let after = world.node(id).store().current();
-    match reply {
-        Ok(reply) => {
-            let header = header(reply).expect("every reply has a header");
+
+    match result {
+        Ok(header) => {
+            let header = header.expect("every reply has a header");
             assert_eq!(header.member_id, id);
-            assert!(
-                before <= header.revision && header.revision <= after,
-                "{method:?}: {header:?}"
-            );
+            assert!((before..=after).contains(&header.revision), "{method:?}: {header:?}");
         }
         Err(error) => {
             assert!(!error.to_string().is_empty());
@@ -184,50 +124,50 @@ fn check_call<M: Message + Default>(
     }
 }
 
-/// A method and its request: any bytes, or a valid request with fields from the input.
-fn generate_call(choices: &mut FuzzInput<'_>) -> (Method, Bytes) {
-    const METHODS: [Method; 9] = [
-        Method::Range,
-        Method::Put,
-        Method::DeleteRange,
-        Method::Txn,
-        Method::Compact,
-        Method::LeaseGrant,
-        Method::LeaseTimeToLive,
-        Method::HashKv,
-        Method::Alarm,
-    ];
-    let method = METHODS[choices.below(METHODS.len())];
+/// Waits for a response, which must decode as the response type of `method`. Returns its header.
+fn wait_for_header(
+    world: &mut TestCluster,
+    id: u64,
+    method: Method,
+    call_id: CallId,
+) -> Result<Option<pb::ResponseHeader>, Error> {
+    Ok(match method {
+        Method::Range => world.wait_for_response::<pb::RangeResponse>(id, call_id)?.header,
+        Method::Put => world.wait_for_response::<pb::PutResponse>(id, call_id)?.header,
+        Method::DeleteRange => {
+            world.wait_for_response::<pb::DeleteRangeResponse>(id, call_id)?.header
+        }
+        Method::Txn => world.wait_for_response::<pb::TxnResponse>(id, call_id)?.header,
+        Method::Compact => world.wait_for_response::<pb::CompactionResponse>(id, call_id)?.header,
+        Method::LeaseGrant => {
+            world.wait_for_response::<pb::LeaseGrantResponse>(id, call_id)?.header
+        }
+        Method::LeaseTimeToLive => {
+            world.wait_for_response::<pb::LeaseTimeToLiveResponse>(id, call_id)?.header
+        }
+        Method::HashKv => world.wait_for_response::<pb::HashKvResponse>(id, call_id)?.header,
+        _ => world.wait_for_response::<pb::AlarmResponse>(id, call_id)?.header,
+    })
+}
+
+/// A request for `method`: any bytes, or a well-formed message with fields from the input.
+fn generate_request(method: Method, choices: &mut FuzzInput<'_>) -> Bytes {
     if choices.bool() {
-        return (method, Bytes::copy_from_slice(choices.bytes(120)));
+        return Bytes::copy_from_slice(choices.bytes(120));
     }
-    let bytes = match method {
+
+    let encoded = match method {
         Method::Range => generate_range(choices).encode_to_vec(),
         Method::Put => generate_put(choices).encode_to_vec(),
         Method::DeleteRange => generate_delete(choices).encode_to_vec(),
         Method::Txn => generate_txn(choices, 0).encode_to_vec(),
-        Method::Compact => {
-            let revision = i64::from(choices.byte()) - 4;
-            pb::CompactionRequest { revision, physical: choices.bool() }.encode_to_vec()
-        }
-        Method::LeaseGrant => {
-            let ttl = choices.u64() as i64 >> (choices.byte() % 64);
-            let id = generate_number(choices);
-            pb::LeaseGrantRequest { ttl, id }.encode_to_vec()
-        }
-        Method::LeaseTimeToLive => {
-            pb::LeaseTimeToLiveRequest { id: generate_number(choices), keys: choices.bool() }
-                .encode_to_vec()
-        }
+        Method::Compact => generate_compaction(choices).encode_to_vec(),
+        Method::LeaseGrant => generate_lease_grant(choices).encode_to_vec(),
+        Method::LeaseTimeToLive => generate_time_to_live(choices).encode_to_vec(),
         Method::HashKv => pb::HashKvRequest { revision: generate_number(choices) }.encode_to_vec(),
-        _ => pb::AlarmRequest {
-            action: i32::from(choices.byte() % 4),
-            member_id: choices.u64() % 2,
-            alarm: i32::from(choices.byte() % 4),
-        }
-        .encode_to_vec(),
+        _ => generate_alarm(choices).encode_to_vec(),
     };
-    (method, Bytes::from(bytes))
+    Bytes::from(encoded)
 }
 
 /// Generates a number that is usually small and occasionally arbitrary.
@@ -282,39 +222,77 @@ fn generate_delete(choices: &mut FuzzInput<'_>) -> pb::DeleteRangeRequest {
 }
 
 fn generate_txn(choices: &mut FuzzInput<'_>, depth: u32) -> pb::TxnRequest {
-    use pb::compare::TargetUnion;
-    use pb::request_op::Request;
-    let mut request = pb::TxnRequest::default();
+    let mut txn = pb::TxnRequest::default();
     for _ in 0..choices.below(3) {
-        let value = generate_number(choices);
-        request.compare.push(pb::Compare {
-            result: i32::from(choices.byte() % 5),
-            target: i32::from(choices.byte() % 6),
-            key: generate_key(choices),
-            target_union: [
-                None,
-                Some(TargetUnion::Version(value)),
-                Some(TargetUnion::CreateRevision(value)),
-                Some(TargetUnion::ModRevision(value)),
-                Some(TargetUnion::Value(generate_key(choices))),
-                Some(TargetUnion::Lease(value)),
-            ][choices.below(6)]
-            .clone(),
-            range_end: generate_key(choices),
-        });
+        txn.compare.push(generate_compare(choices));
     }
+
     for _ in 0..choices.below(4) {
-        let op = match choices.byte() % 5 {
-            0 => Some(Request::RequestRange(generate_range(choices))),
-            1 => Some(Request::RequestPut(generate_put(choices))),
-            2 => Some(Request::RequestDeleteRange(generate_delete(choices))),
-            3 if depth < 3 => Some(Request::RequestTxn(generate_txn(choices, depth + 1))),
-            _ => None,
-        };
-        let op = pb::RequestOp { request: op };
-        if choices.bool() { request.success.push(op) } else { request.failure.push(op) }
+        let op = generate_op(choices, depth);
+        let branch = if choices.bool() { &mut txn.success } else { &mut txn.failure };
+        branch.push(op);
     }
-    request
+    txn
+}
+
+/// A comparison whose result and target may be out of range, and whose operand may not fit its
+/// target.
+fn generate_compare(choices: &mut FuzzInput<'_>) -> pb::Compare {
+    use pb::compare::TargetUnion;
+
+    let number = generate_number(choices);
+    let result = i32::from(choices.byte() % 5);
+    let target = i32::from(choices.byte() % 6);
+    let key = generate_key(choices);
+    let value = generate_key(choices);
+    let target_union = match choices.below(6) {
+        0 => None,
+        1 => Some(TargetUnion::Version(number)),
+        2 => Some(TargetUnion::CreateRevision(number)),
+        3 => Some(TargetUnion::ModRevision(number)),
+        4 => Some(TargetUnion::Value(value)),
+        _ => Some(TargetUnion::Lease(number)),
+    };
+    let range_end = generate_key(choices);
+
+    pb::Compare { result, target, key, target_union, range_end }
+}
+
+/// An operation of a transaction that is nested `depth` levels deep. It may be empty.
+fn generate_op(choices: &mut FuzzInput<'_>, depth: u32) -> pb::RequestOp {
+    use pb::request_op::Request;
+
+    let request = match choices.byte() % 5 {
+        0 => Some(Request::RequestRange(generate_range(choices))),
+        1 => Some(Request::RequestPut(generate_put(choices))),
+        2 => Some(Request::RequestDeleteRange(generate_delete(choices))),
+        3 if depth < TXN_DEPTH_MAX => Some(Request::RequestTxn(generate_txn(choices, depth + 1))),
+        _ => None,
+    };
+    pb::RequestOp { request }
+}
+
+fn generate_compaction(choices: &mut FuzzInput<'_>) -> pb::CompactionRequest {
+    pb::CompactionRequest { revision: i64::from(choices.byte()) - 4, physical: choices.bool() }
+}
+
+fn generate_lease_grant(choices: &mut FuzzInput<'_>) -> pb::LeaseGrantRequest {
+    // The shift gives TTLs of every magnitude.
+    let bits = choices.u64() as i64;
+    let shift = choices.byte() % 64;
+    pb::LeaseGrantRequest { ttl: bits >> shift, id: generate_number(choices) }
+}
+
+fn generate_time_to_live(choices: &mut FuzzInput<'_>) -> pb::LeaseTimeToLiveRequest {
+    pb::LeaseTimeToLiveRequest { id: generate_number(choices), keys: choices.bool() }
+}
+
+fn generate_alarm(choices: &mut FuzzInput<'_>) -> pb::AlarmRequest {
+    pb::AlarmRequest {
+        action: i32::from(choices.byte() % 4),
+        member_id: choices.u64() % 2,
+        alarm: i32::from(choices.byte() % 4),
+    }
 }
 
 /// Makes files and caches small, so that a new node costs little.
