@@ -12,6 +12,10 @@ use crate::memory;
 /// Memory allowed for expanding a file's aliases. The parser's budget is 64 MiB of text, briefly
 /// held twice, and 250,000 nodes.
 const ALIAS_EXPANSION_BYTES: usize = 192 << 20;
+/// Memory allowed for a file without aliases, regardless of its length.
+const FIXED_MEMORY_BYTES: usize = 256 << 10;
+/// Each one-letter scalar, with its comma, becomes a node, a position and a string.
+const MEMORY_FACTOR: usize = 1000;
 
 /// Parses arbitrary bytes, YAML-like text, or known settings. The first byte selects which.
 pub fn body(bytes: &[u8]) {
@@ -26,11 +30,11 @@ pub fn body(bytes: &[u8]) {
 /// Parses a file and builds a server configuration from it. Either step may fail, but only with a
 /// non-empty message.
 fn check_parse(yaml: &str) -> Result<FlagValues, ConfigFileError> {
-    let fixed = if yaml.contains('*') { ALIAS_EXPANSION_BYTES } else { 256 << 10 };
-    // The factor 1000 covers one-letter scalars: each, with its comma, becomes a node, a position
-    // and a string.
-    let read = memory::with_limit(yaml.len(), 1000, fixed, || file::read(yaml));
-    match &read {
+    let may_have_aliases = yaml.contains('*');
+    let fixed_bytes = if may_have_aliases { ALIAS_EXPANSION_BYTES } else { FIXED_MEMORY_BYTES };
+    let result = memory::with_limit(yaml.len(), MEMORY_FACTOR, fixed_bytes, || file::read(yaml));
+
+    match &result {
         Ok(values) => {
             if let Err(error) = MemberConfig::from_flags(values) {
                 assert!(!error.to_string().is_empty());
@@ -40,7 +44,8 @@ fn check_parse(yaml: &str) -> Result<FlagValues, ConfigFileError> {
             assert!(!text.is_empty());
         }
     }
-    read
+
+    result
 }
 
 /// Generates YAML-like text.
@@ -75,6 +80,7 @@ fn generate_yaml(choices: &mut FuzzInput<'_>) -> String {
         "é",
         "\t",
     ];
+
     let mut text = String::new();
     while !choices.is_done() {
         match choices.byte() % 3 {
@@ -89,7 +95,7 @@ fn generate_yaml(choices: &mut FuzzInput<'_>) -> String {
 }
 
 /// The value that a file gives to a setting.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 enum SettingValue {
     Nothing,
     Bool(bool),
@@ -99,70 +105,101 @@ enum SettingValue {
     List,
 }
 
-/// Generates settings whose validity is known. If all are valid, parsing returns the same values.
-/// Otherwise the file is rejected.
-fn check_known_settings(choices: &mut FuzzInput<'_>) {
-    let known = |flag: &&Flag| {
-        let is_kind = matches!(
-            flag.kind,
-            FlagKind::Bool | FlagKind::Uint | FlagKind::Int | FlagKind::Duration
-        );
-        is_kind && flag.name != "version"
-    };
-    let flags: Vec<&Flag> = FLAGS.iter().filter(known).collect();
-    let mut settings = BTreeMap::new();
-    let mut yaml = String::new();
-    for _ in 0..choices.below(6) {
-        let flag = flags[choices.below(flags.len())];
-        let value = match choices.byte() % 12 {
+impl SettingValue {
+    fn generate(choices: &mut FuzzInput<'_>) -> SettingValue {
+        match choices.byte() % 12 {
             0 => SettingValue::Nothing,
             1 => SettingValue::Fraction,
             2 => SettingValue::Text,
             3 => SettingValue::List,
             4..8 => SettingValue::Bool(choices.bool()),
-            // The shift gives numbers of every magnitude.
-            _ => SettingValue::Number(choices.u64() as i64 >> choices.below(64)),
-        };
-        let text = match value {
+            _ => {
+                // The shift gives numbers of every magnitude.
+                let bits = choices.u64() as i64;
+                let shift = choices.below(64);
+                SettingValue::Number(bits >> shift)
+            }
+        }
+    }
+
+    fn to_yaml(self) -> String {
+        match self {
             SettingValue::Nothing => String::new(),
-            SettingValue::Bool(is) => is.to_string(),
+            SettingValue::Bool(is_on) => is_on.to_string(),
             SettingValue::Number(number) => number.to_string(),
             SettingValue::Fraction => "1.5".to_owned(),
             SettingValue::Text => "'1'".to_owned(),
             SettingValue::List => "[1]".to_owned(),
-        };
+        }
+    }
+
+    fn is_valid_for(self, kind: FlagKind) -> bool {
+        match (kind, self) {
+            (_, SettingValue::Nothing) | (FlagKind::Bool, SettingValue::Bool(_)) => true,
+            (FlagKind::Uint, SettingValue::Number(number)) => number >= 0,
+            (FlagKind::Int | FlagKind::Duration, SettingValue::Number(_)) => true,
+            _ => false,
+        }
+    }
+}
+
+/// Generates settings whose validity is known. If all are valid, parsing returns the same values.
+/// Otherwise the file is rejected.
+fn check_known_settings(choices: &mut FuzzInput<'_>) {
+    let flags: Vec<&Flag> = FLAGS.iter().filter(|flag| has_known_validity(flag)).collect();
+
+    let mut settings = BTreeMap::new();
+    let mut yaml = String::new();
+    for _ in 0..choices.below(6) {
+        let flag = flags[choices.below(flags.len())];
+        let value = SettingValue::generate(choices);
+
         // Each name comes only once: how a repeated name is treated is up to the parser.
         if settings.contains_key(flag.name) {
             continue;
         }
         settings.insert(flag.name, (flag, value));
-        yaml.push_str(&format!("{}: {text}\n", flag.name));
+        yaml.push_str(&format!("{}: {}\n", flag.name, value.to_yaml()));
     }
-    let is_valid = |(flag, value): &(&Flag, SettingValue)| match (flag.kind, value) {
-        (_, SettingValue::Nothing) | (FlagKind::Bool, SettingValue::Bool(_)) => true,
-        (FlagKind::Uint, SettingValue::Number(number)) => *number >= 0,
-        (FlagKind::Int | FlagKind::Duration, SettingValue::Number(_)) => true,
-        _ => false,
-    };
-    let read = check_parse(&yaml);
-    if !settings.values().all(is_valid) {
-        assert!(read.is_err(), "accepted:\n{yaml}");
+
+    let result = check_parse(&yaml);
+    let are_all_valid = settings.values().all(|(flag, value)| value.is_valid_for(flag.kind));
+    if !are_all_valid {
+        assert!(result.is_err(), "accepted:\n{yaml}");
         return;
     }
-    let values = read.unwrap_or_else(|problem| panic!("{problem:?}:\n{yaml}"));
-    for (name, (flag, value)) in settings {
-        match (flag.kind, value) {
-            (FlagKind::Bool, SettingValue::Bool(is)) => assert_eq!(values.bool(name), is, "{yaml}"),
-            (FlagKind::Uint, SettingValue::Number(n)) => {
-                assert_eq!(i64::try_from(values.uint(name)), Ok(n), "{yaml}");
-            }
-            (FlagKind::Int, SettingValue::Number(n)) => assert_eq!(values.int(name), n, "{yaml}"),
-            // A duration in nanoseconds. Negative durations read as 0.
-            (_, SettingValue::Number(n)) => {
-                let ms = u64::try_from(n / 1_000_000).unwrap_or(0);
-                assert_eq!(values.duration_ms(name), ms, "{yaml}");
-            }
-            _ => assert!(!values.is_set(name), "{yaml}"),
+
+    let values = result.unwrap_or_else(|error| panic!("{error:?}:\n{yaml}"));
+    for (flag, value) in settings.into_values() {
+        assert_parsed_as(&values, flag, value, &yaml);
+    }
+}
+
+/// Whether [`SettingValue::is_valid_for`] knows which values a file may give to this flag.
+fn has_known_validity(flag: &Flag) -> bool {
+    let is_bool_or_number =
+        matches!(flag.kind, FlagKind::Bool | FlagKind::Uint | FlagKind::Int | FlagKind::Duration);
+    is_bool_or_number && flag.name != "version"
+}
+
+/// Checks that `flag` has the valid `value` that `yaml` gave to it.
+fn assert_parsed_as(values: &FlagValues, flag: &Flag, value: SettingValue, yaml: &str) {
+    let name = flag.name;
+    match (flag.kind, value) {
+        (FlagKind::Bool, SettingValue::Bool(is_on)) => {
+            assert_eq!(values.bool(name), is_on, "{yaml}");
         }
+        (FlagKind::Uint, SettingValue::Number(number)) => {
+            assert_eq!(i64::try_from(values.uint(name)), Ok(number), "{yaml}");
+        }
+        (FlagKind::Int, SettingValue::Number(number)) => {
+            assert_eq!(values.int(name), number, "{yaml}");
+        }
+        // A file gives a duration in nanoseconds. A negative duration reads as 0.
+        (_, SettingValue::Number(ns)) => {
+            let ms = u64::try_from(ns / 1_000_000).unwrap_or(0);
+            assert_eq!(values.duration_ms(name), ms, "{yaml}");
+        }
+        _ => assert!(!values.is_set(name), "{yaml}"),
     }
 }
