@@ -78,7 +78,8 @@ impl KeyRequests<'_> {
         }
     }
 
-    /// Without these, nearly every request of a non-root user would fail its first permission check.
+    /// Without these, nearly every request of a non-root user would fail its first permission
+    /// check.
     fn permitted_range(&mut self) -> Option<(Bytes, Bytes)> {
         let permitted = &self.past.permitted;
         (!permitted.is_empty() && self.one_in(2)).then(|| self.rng.pick(permitted).clone())

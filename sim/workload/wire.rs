@@ -241,7 +241,8 @@ fn decode_response(request: &OpRequest, body: Bytes) -> Outcome {
     Outcome::Ok { revision: header.unwrap_or_default().revision, answer: response }
 }
 
-/// Removes the headers inside a transaction's response. `norn-check diff` compares those with etcd's.
+/// Removes the headers inside a transaction's response. `norn-check diff` compares those with
+/// etcd's.
 fn strip_headers(response: &mut pb::TxnResponse) {
     use pb::response_op::Response;
 

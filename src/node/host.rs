@@ -22,7 +22,8 @@ pub trait Ports {
     fn watch(&mut self, stream: StreamId, response: Bytes);
     /// The next part of a large response of a watch stream, at the pace of its client.
     fn watch_part(&mut self, stream: StreamId, part: WatchPart);
-    /// The next part of a database that was exported with [`EXPORT_IN_PARTS`](crate::EXPORT_IN_PARTS).
+    /// The next part of a database that was exported with
+    /// [`EXPORT_IN_PARTS`](crate::EXPORT_IN_PARTS).
     fn export_part(&mut self, file: FileName, part: ExportPart);
     fn event(&mut self, event: NodeEvent);
     /// Called when the disk has completed a batch, for metrics. A fast disk does so in the turn

@@ -1,5 +1,6 @@
 //! The daemon around `norn-node`: connections, files, clocks and peers. Other programs run a server
-//! with [`embed`]. The hidden modules serve `nornd`, the simulator and the tests, and change freely.
+//! with [`embed`]. The hidden modules serve `nornd`, the simulator and the tests, and change
+//! freely.
 //!
 //! One thread serves all requests: connections are tasks on it, and so is the node's turn
 //! (`event_loop`). When it is busy, I/O threads take over connections (`connections::threads`). Two

@@ -1,5 +1,5 @@
-//! norn-check control-plane: runs a real Kubernetes control plane on three members, through everyday
-//! operations and store faults.
+//! norn-check control-plane: runs a real Kubernetes control plane on three members, through
+//! everyday operations and store faults.
 //!
 //! ```text
 //! .ci/control-plane                            # finds the programs, and makes its own network

@@ -1,5 +1,5 @@
-//! norn-check diff: sends the same operations to a real etcd and to nornd, and compares every response
-//! field by field.
+//! norn-check diff: sends the same operations to a real etcd and to nornd, and compares every
+//! response field by field.
 //!
 //! ```text
 //! norn-check diff --etcd /path/to/etcd --norn /path/to/nornd --seeds 1..20 --ops 300 --jobs 4

@@ -1,5 +1,5 @@
-//! norn-check httpdiff: sends the same HTTP requests to a real etcd and to nornd, and compares status,
-//! headers and bodies. At the end, it compares their metric names.
+//! norn-check httpdiff: sends the same HTTP requests to a real etcd and to nornd, and compares
+//! status, headers and bodies. At the end, it compares their metric names.
 //!
 //! ```text
 //! norn-check httpdiff --etcd /path/to/etcd --norn /path/to/nornd --seeds 1..5 --requests 400

@@ -1,4 +1,5 @@
-//! The controller: it creates the installations, and then restarts, wipes and resizes them at any step.
+//! The controller: it creates the installations, and then restarts, wipes and resizes them at any
+//! step.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

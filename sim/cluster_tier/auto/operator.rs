@@ -173,7 +173,8 @@ fn recover(deployment: &Deployment, installation: usize) {
         return fail_to_converge(deployment, installation);
     }
 
-    // One member that can continue forces a new cluster. Without one, the installation bootstraps again.
+    // One member that can continue forces a new cluster. Without one, the installation bootstraps
+    // again.
     let can_continue = |(host, status): &(Host, Status)| {
         let is_voter = status.members.voters().any(|member| member.id == status.id);
         is_voter && !status.has_pending_change && deployment.volume(&deployment.pod(*host)).is_used

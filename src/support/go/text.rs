@@ -1,5 +1,5 @@
-//! Text as editors and shells save it: in UTF-8, or in UTF-16 with a byte order mark, and with LF or
-//! CRLF. Values and binary secrets are bytes, and are not decoded.
+//! Text as editors and shells save it: in UTF-8, or in UTF-16 with a byte order mark, and with LF
+//! or CRLF. Values and binary secrets are bytes, and are not decoded.
 
 use std::borrow::Cow;
 use std::io;

@@ -23,7 +23,8 @@ pub struct Key {
 pub struct InvalidKey;
 
 impl Key {
-    /// Parses a key file: hex or base64, in UTF-8, or in UTF-16 with a byte order mark. White space is ignored.
+    /// Parses a key file: hex or base64, in UTF-8, or in UTF-16 with a byte order mark. White space
+    /// is ignored.
     ///
     /// # Errors
     /// The content is anything else. A passphrase is rejected, because it could be guessed.

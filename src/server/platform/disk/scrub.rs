@@ -32,8 +32,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Runs blocking work on a new thread. The work can check whether its result is still wanted.
 ///
-/// The thread pauses for the others, but has the normal priority. With a lower one, any busy program
-/// on the host would delay it many times over, while an operator or a repair waits.
+/// The thread pauses for the others, but has the normal priority. With a lower one, any busy
+/// program on the host would delay it many times over, while an operator or a repair waits.
 pub(crate) async fn in_background<T: Send + 'static>(
     work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
 ) -> Result<T, DiskError> {

@@ -8,7 +8,8 @@ pub enum FlagKind {
     Time,
     /// A list in CSV format. Repeating the flag appends to it.
     List,
-    /// A text that may be given several times. [`occurrences`](super::CommandLine::occurrences) has all values.
+    /// A text that may be given several times. [`occurrences`](super::CommandLine::occurrences) has
+    /// all values.
     Repeated,
 }
 

@@ -1,6 +1,7 @@
 //! Parses PEM as leniently as Go: text around blocks, empty lines and truncated blocks are skipped,
 //! and CRLF is accepted. The available libraries fail on one of these or do not return a block's
-//! label. Unlike Go, it also finds the blocks after a byte order mark, and those of a file in UTF-16.
+//! label. Unlike Go, it also finds the blocks after a byte order mark, and those of a file in
+//! UTF-16.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
