@@ -54,13 +54,13 @@ jobs:
           path: sim/seeds.txt
 
   long-steps:
-    name: long fault schedules, the flight recorder and all procedures of the Helm chart
+    name: the long variants of the steps, and the flight recorder
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
-      - run: .ci/runner/as-root .ci/run faults-full flight helm-full
+      - run: .ci/runner/as-root .ci/run processes-full tiers-full faults-full flight helm-full
 
   fuzz:
     runs-on: ubuntu-24.04
