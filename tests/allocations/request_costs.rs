@@ -45,6 +45,10 @@ impl QuietCluster {
         // Most windows are then shorter than a heartbeat, even on a busy machine.
         let setup =
             ServerSetup::default().flag("--heartbeat-interval=500").flag("--election-timeout=2500");
+
+        // There, the node thread may also seem saturated. It would then move the connection to an
+        // I/O thread, which costs two wake-ups for each request.
+        let setup = setup.flag("--connection-threads=1");
         let prepare = |name: &str| ServerSetup { name: name.to_owned(), ..setup.clone() };
         let mut servers = Vec::from(["n1", "n2", "n3"].map(prepare).map(Server::prepare));
 
