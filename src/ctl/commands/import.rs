@@ -104,7 +104,7 @@ fn read(path: &str) -> Result<Vec<pb::PutRequest>, InputError> {
         return parse(&std::fs::read(path)?);
     }
     let mut text = Vec::new();
-    norn_command::stdin::bytes().reader.read_to_end(&mut text)?;
+    norn_command::stdin::Text::default().read_to_end(&mut text)?;
     parse(&text)
 }
 

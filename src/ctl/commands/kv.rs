@@ -192,8 +192,7 @@ pub(crate) fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::
         None => {
             let mut value = Vec::new();
             if stdin {
-                norn_command::stdin::bytes()
-                    .reader
+                std::io::stdin()
                     .read_to_end(&mut value)
                     .map_err(|error| CommandError::new(exit::BAD_ARGS, error))?;
             }

@@ -37,7 +37,7 @@ pub(crate) async fn txn(context: &Context) -> CommandResult {
 async fn read_stdin(is_interactive: bool) -> CommandResult<pb::TxnRequest> {
     let (sender, request) = oneshot::channel();
     let rest = tokio::task::spawn_blocking(move || {
-        let input = &mut norn_command::stdin::text().reader;
+        let input = &mut norn_command::stdin::Text::default();
         let request = read_txn(input, |prompt| {
             if is_interactive {
                 println!("{prompt}");

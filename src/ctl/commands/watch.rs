@@ -183,7 +183,7 @@ fn read_lines_in_background() -> mpsc::Receiver<io::Result<String>> {
     let (sender, receiver) = mpsc::channel(1);
 
     tokio::task::spawn_blocking(move || {
-        for line in (&mut norn_command::stdin::text().reader).lines() {
+        for line in norn_command::stdin::Text::default().lines() {
             let is_last = line.is_err();
             if sender.blocking_send(line).is_err() || is_last {
                 break;

@@ -1,53 +1,52 @@
-//! Standard input. A command may read a password and then its data, so all readers share a buffer.
+//! Standard input as text: prompts, passwords and typed commands.
 
-use std::io::{self, BufRead, BufReader, IsTerminal as _, Read, Write as _};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::fs::File;
+use std::io::{self, BufRead, Cursor, IsTerminal as _, Read, Write as _};
+use std::sync::{LazyLock, Mutex, PoisonError};
 
-use encoding_rs_io::DecodeReaderBytesBuilder;
-use norn_go::text;
+use norn_go::text::{self, LineDecoder};
+use rustix::termios::{self, LocalModes, OptionalActions};
 
-static STDIN: LazyLock<Mutex<Stdin>> = LazyLock::new(|| {
-    Mutex::new(Stdin { reader: BufReader::new(Box::new(io::stdin())), is_decoded: false })
-});
+fn read_whole_line() -> io::Result<String> {
+    // Only the first line shows the encoding, so all readers share the decoder.
+    static DECODER: LazyLock<Mutex<LineDecoder>> = LazyLock::new(Mutex::default);
 
-pub struct Stdin {
-    pub reader: BufReader<Box<dyn Read + Send>>,
-    is_decoded: bool,
+    let mut decoder = DECODER.lock().unwrap_or_else(PoisonError::into_inner);
+    decoder.read_line(&mut io::stdin().lock())
 }
 
-/// The rest of the input as it is, unless it has begun with text.
-pub fn bytes() -> MutexGuard<'static, Stdin> {
-    STDIN.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// The rest of the input, as UTF-8 if it begins with a byte order mark, and otherwise as it is.
-pub fn text() -> MutexGuard<'static, Stdin> {
-    let mut stdin = bytes();
-
-    // The decoder waits for three bytes, which a person would have to type without a response.
-    if !stdin.is_decoded && !io::stdin().is_terminal() {
-        let raw = std::mem::replace(&mut stdin.reader, BufReader::new(Box::new(io::empty())));
-        let decoded =
-            DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(raw);
-
-        *stdin = Stdin { reader: BufReader::new(Box::new(decoded)), is_decoded: true };
-    }
-    stdin
-}
-
-/// Reads a line of text, without its line ending. It is empty at the end of the input.
+/// Reads a line, without its line ending. It is empty at the end of the input.
 ///
 /// # Errors
 /// The input cannot be read, or is not text.
 pub fn read_line() -> io::Result<String> {
-    read_line_from(&mut text().reader)
+    Ok(read_whole_line()?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-fn read_line_from(input: &mut impl BufRead) -> io::Result<String> {
-    let mut line = Vec::new();
-    input.read_until(b'\n', &mut line)?;
+/// The rest of the input, in UTF-8.
+#[derive(Default)]
+pub struct Text {
+    line: Cursor<String>,
+}
 
-    Ok(text::decode(&line)?.trim_end_matches(['\r', '\n']).to_owned())
+impl BufRead for Text {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.line.fill_buf()?.is_empty() {
+            self.line = Cursor::new(read_whole_line()?);
+        }
+        self.line.fill_buf()
+    }
+
+    fn consume(&mut self, len: usize) {
+        self.line.consume(len);
+    }
+}
+
+impl Read for Text {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.fill_buf()?;
+        self.line.read(buffer)
+    }
 }
 
 /// Prints `prompt` on stdout, as etcdctl does, and reads a line. A terminal does not echo it.
@@ -58,7 +57,27 @@ pub fn read_password(prompt: &str) -> io::Result<String> {
     print!("{prompt}");
     io::stdout().flush()?;
 
-    if io::stdin().is_terminal() { rpassword::read_password() } else { read_line() }
+    if !io::stdin().is_terminal() {
+        return read_line();
+    }
+    // rpassword can use only the controlling terminal, which a command under `su -c` lacks.
+    if File::open("/dev/tty").is_ok() {
+        rpassword::read_password()
+    } else {
+        read_line_without_echo()
+    }
+}
+
+fn read_line_without_echo() -> io::Result<String> {
+    let original = termios::tcgetattr(io::stdin())?;
+    let mut quiet = original.clone();
+    quiet.local_modes.remove(LocalModes::ECHO);
+    quiet.local_modes.insert(LocalModes::ECHONL);
+
+    termios::tcsetattr(io::stdin(), OptionalActions::Now, &quiet)?;
+    let line = read_line();
+    termios::tcsetattr(io::stdin(), OptionalActions::Now, &original)?;
+    line
 }
 
 /// Prints `prompt`, and reads a line. Only `y` and `yes` confirm, in any case. The end of the input
@@ -70,8 +89,7 @@ pub fn confirm(prompt: &str) -> io::Result<bool> {
     print!("{prompt}");
     io::stdout().flush()?;
 
-    // An answer of two bytes may come through a pipe that stays open, as with ssh.
-    let answer = read_line_from(&mut bytes().reader)?;
+    let answer = read_line()?;
     Ok(is_yes(&answer))
 }
 

@@ -2,7 +2,7 @@
 //! or CRLF. Values and binary secrets are bytes, and are not decoded.
 
 use std::borrow::Cow;
-use std::io;
+use std::io::{self, BufRead};
 use std::path::Path;
 
 pub const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -52,6 +52,59 @@ pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
     encoding_rs::UTF_8.decode(bytes).0
 }
 
+/// Decodes an input line by line, by the rules of [`decode`]. Nothing after a line is consumed or
+/// waited for, because a person may be typing, and a binary value may follow a password.
+pub struct LineDecoder {
+    decoder: encoding_rs::Decoder,
+    lines_read: usize,
+    has_ended: bool,
+}
+
+impl Default for LineDecoder {
+    fn default() -> LineDecoder {
+        LineDecoder { decoder: encoding_rs::UTF_8.new_decoder(), lines_read: 0, has_ended: false }
+    }
+}
+
+impl LineDecoder {
+    /// The next line, with its line ending. It is empty at the end of the input.
+    ///
+    /// # Errors
+    /// The input cannot be read, or is not text.
+    pub fn read_line(&mut self, input: &mut impl BufRead) -> io::Result<String> {
+        self.lines_read += 1;
+        let mut line = String::new();
+        let mut follows_line_feed = false;
+
+        while !line.ends_with('\n') && !self.has_ended {
+            // In UTF-16, a line feed may need one more byte.
+            let available = input.fill_buf()?;
+            let len_max = if follows_line_feed { 1 } else { available.len() };
+            let bytes = available.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
+            let bytes = &bytes[..bytes.len().min(len_max)];
+
+            follows_line_feed = bytes.ends_with(b"\n");
+            self.has_ended = bytes.is_empty();
+
+            let room = self.decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+            line.reserve(room.expect("a buffer is small"));
+            let (result, len) =
+                self.decoder.decode_to_string_without_replacement(bytes, &mut line, self.has_ended);
+            input.consume(len);
+
+            if result != encoding_rs::DecoderResult::InputEmpty {
+                return Err(DecodeError { line: self.lines_read }.into());
+            }
+        }
+
+        if line.contains('\0') {
+            return Err(DecodeError { line: self.lines_read }.into());
+        }
+        // `cat` leaves the mark of each file that it joins.
+        Ok(line.trim_start_matches(BYTE_ORDER_MARK).to_owned())
+    }
+}
+
 /// Returns the first line, without a byte order mark and a line ending. Its spaces are kept,
 /// because they may belong to a password. `None`: a later line is not blank.
 pub fn single_line(text: &str) -> Option<&str> {
@@ -97,6 +150,52 @@ mod tests {
             (b"\xff\xfe\0\0a\0\0\0", 1),
         ] {
             assert_eq!(decode(file), Err(DecodeError { line }), "{file:?}");
+        }
+    }
+
+    /// Stands for input that has not been typed yet.
+    struct Pending;
+
+    impl io::Read for Pending {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::ErrorKind::WouldBlock.into())
+        }
+    }
+
+    #[test]
+    fn a_line_is_decoded_without_the_bytes_after_it() {
+        // In UTF-16, the last has the bytes of a line feed within and across its characters.
+        for line in ["\n", "y\n", "é\r\n", "\u{a05}\u{100}\u{a0a}\n"] {
+            let marked = format!("\u{feff}{line}");
+
+            for typed in [
+                line.as_bytes().to_vec(),
+                marked.as_bytes().to_vec(),
+                marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            ] {
+                let mut open =
+                    io::BufReader::with_capacity(1, io::Read::chain(&typed[..], Pending));
+                assert_eq!(LineDecoder::default().read_line(&mut open).unwrap(), line);
+
+                let with_value = [&typed[..], b"\xff\n\0"].concat();
+                let mut rest = &with_value[..];
+                assert_eq!(LineDecoder::default().read_line(&mut rest).unwrap(), line);
+                assert_eq!(rest, b"\xff\n\0");
+            }
+        }
+    }
+
+    #[test]
+    fn an_invalid_line_is_refused_with_its_number() {
+        for mut input in
+            [&b"a\n\xe9\n"[..], b"\xff\xfe\n\0a\0\0\xd8b\0", b"\xff\xfe\n\0a", b"\na\0"]
+        {
+            let mut decoder = LineDecoder::default();
+            decoder.read_line(&mut input).unwrap();
+
+            let error = decoder.read_line(&mut input).unwrap_err();
+            assert!(error.to_string().starts_with("line 2 is not valid"), "{error}");
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use norn_tests::authority::TestCa;
 use norn_tests::command::{Output, finish, nornctl_path, run};
+use norn_tests::poll::until;
 use norn_tests::{Server, ServerSetup};
 
 use crate::security::tls::{cert_flags, prepare_tls_server, run_ctl};
@@ -93,7 +94,7 @@ fn new_passwords_are_read_from_utf16() {
     nornctl(&server, "--user,ann:new,user,get,ann", b"").ok();
 
     // The value that follows a password is not text.
-    nornctl(&server, "--user,root,put,k", b"secret\n\xff\xfe\0").ok();
+    nornctl(&server, "--user,root,put,k", &[&utf16("secret\n")[..], b"\xff\xfe\0"].concat()).ok();
     let value = nornctl(&server, "--user,root:secret,get,k,--hex,--print-value-only", b"");
     assert_eq!(value.ok(), "\\xff\\xfe\\x00\n");
 }
@@ -113,7 +114,7 @@ fn commands_are_decoded_and_values_are_not() {
     assert!(watch.stderr.contains("unknown flag: --nonsense"), "{watch:?}");
 
     let watch = nornctl(&server, "watch,-i", b"watch caf\xe9\n");
-    assert!(watch.stderr.contains("valid UTF-8"), "{watch:?}");
+    assert!(watch.stderr.contains("line 1 is not valid UTF-8"), "{watch:?}");
 }
 
 #[test]
@@ -133,4 +134,42 @@ fn certificates_are_read_from_utf16_and_from_concatenated_files() {
     server.launch();
     server.wait_ready();
     run_ctl(nornctl_path(), &server, &ours.file, None, &["get", "k"]).ok();
+}
+
+/// The test's child has no controlling terminal after `setsid`, as under `su -c`.
+#[test]
+fn password_is_read_without_echo_from_a_terminal_that_does_not_control_the_process() {
+    use std::io::{BufRead as _, BufReader, Write as _};
+
+    use rustix::fs::{Mode, OFlags};
+    use rustix::pty::{self, OpenptFlags};
+    use rustix::termios::{LocalModes, tcgetattr};
+
+    let mut server = prepare_with_password_file(b"secret");
+    server.try_start().unwrap();
+
+    let keyboard =
+        pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
+    pty::unlockpt(&keyboard).unwrap();
+    let name = pty::ptsname(&keyboard, Vec::new()).unwrap();
+    let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let terminal = rustix::fs::open(&name, flags, Mode::empty()).unwrap();
+    let has_echo = || tcgetattr(&terminal).unwrap().local_modes.contains(LocalModes::ECHO);
+
+    let mut command = Command::new("setsid");
+    command.arg("--wait").arg(nornctl_path());
+    command.args(["--endpoints", &server.client_url(), "--user", "root", "put", "k", "v"]);
+    command.stdin(terminal.try_clone().unwrap()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let child = command.spawn().unwrap();
+
+    until("the echo is off", TIMEOUT, || (!has_echo()).then_some(()));
+    let mut keyboard = File::from(keyboard);
+    keyboard.write_all(b"secret\n").unwrap();
+
+    assert_eq!(finish(child, TIMEOUT, "nornctl").ok(), "Password: OK\n");
+    assert!(has_echo());
+
+    let mut echoed = String::new();
+    BufReader::new(keyboard).read_line(&mut echoed).unwrap();
+    assert_eq!(echoed, "\r\n");
 }
