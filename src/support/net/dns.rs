@@ -1,17 +1,27 @@
 //! DNS SRV discovery: finds the hosts and ports that offer a service in a domain. The C library
 //! only resolves addresses.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
-use hickory_resolver::config::{NameServerConfig, ResolverConfig, ServerOrderingStrategy};
+use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
 use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::proto::rr::RData;
+use hickory_resolver::proto::rr::{Name, RData};
 use hickory_resolver::{Resolver, TokioResolver};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 /// Replaces the system's configuration with one server, as `address:port`. `resolv.conf` cannot
 /// specify a port.
 const SERVER_VARIABLE: &str = "NORN_DNS_SERVER";
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+const PORT: u16 = 53;
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// hickory does not notice that a UDP port is closed, so a server that is down is only silent.
+const NEXT_SERVER_DELAY: Duration = Duration::from_secs(1);
 
 /// The target of an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +36,7 @@ pub struct Target {
 
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
-    #[error("cannot query DNS SRV records with the settings of /etc/resolv.conf: {0}")]
+    #[error("cannot query DNS SRV records: {0}")]
     Setup(#[from] NetError),
     /// Neither the TLS nor the plain service was found. Each failure has Go's message.
     #[error("{}", .0.join("; "))]
@@ -58,23 +68,25 @@ async fn query_services(
     name: &str,
     domain: &str,
 ) -> Result<Vec<(&'static str, Target)>, DiscoveryError> {
-    let resolver = resolver()?;
+    // As in Go and the C library, what is missing or invalid in this file is ignored.
+    let servers = name_servers(&std::fs::read(RESOLV_CONF).unwrap_or_default())?;
     let suffix = if name.is_empty() { String::new() } else { format!("-{name}") };
+
+    let find = async |scheme: &'static str, tls: &str| {
+        let service = format!("_{service}{tls}{suffix}");
+        let targets = lookup(&servers, &format!("{service}._tcp.{domain}")).await;
+
+        (scheme, service, targets)
+    };
+    let (secure, plain) = tokio::join!(find("https", "-ssl"), find("http", ""));
 
     let mut found = Vec::new();
     let mut failures = Vec::new();
-    for (scheme, tls) in [("https", "-ssl"), ("http", "")] {
-        let service = format!("_{service}{tls}{suffix}");
-        let name = format!("{service}._tcp.{domain}");
-
-        match lookup(&resolver, &name).await {
+    for (scheme, service, targets) in [secure, plain] {
+        match targets {
             Ok(targets) => found.extend(targets.into_iter().map(|target| (scheme, target))),
             Err(error) => {
-                let cause =
-                    if error.is_no_records_found() { "no such host" } else { &error.to_string() };
-                failures.push(format!(
-                    "error querying DNS SRV records for {service} lookup {name}: {cause}"
-                ));
+                failures.push(format!("error querying DNS SRV records for {service} {error}"));
             }
         }
     }
@@ -82,35 +94,103 @@ async fn query_services(
     if found.is_empty() { Err(DiscoveryError::NotFound(failures)) } else { Ok(found) }
 }
 
-fn resolver() -> Result<TokioResolver, NetError> {
-    let server = std::env::var(SERVER_VARIABLE).ok().and_then(|text| text.parse().ok());
-    let mut builder = match server {
-        Some(server) => Resolver::builder_with_config(only(server), TokioRuntimeProvider::new()),
-        None => Resolver::builder_tokio()?,
-    };
+/// A resolver for each name server and protocol, in the order in which to ask them. One resolver
+/// for all would spend its whole timeout on a first server that is down. It would not try TCP after
+/// a datagram that is cut within a record either.
+fn name_servers(resolv_conf: &[u8]) -> Result<Vec<NameServer>, NetError> {
+    let (system, _) = resolv_conf::Config::parse_with_errors(resolv_conf);
 
-    // These are Go's rules. With EDNS, seven members fit into a datagram, where TCP may be blocked.
-    let options = builder.options_mut();
+    let to_name = |domain: &String| Name::from_ascii(domain).ok();
+    let domain = system.get_system_domain().as_ref().and_then(to_name);
+    let search: Vec<Name> = system.get_last_search_or_domain().filter_map(to_name).collect();
+
+    let mut options = ResolverOpts::default();
+    options.ndots = system.ndots as usize;
+    options.timeout = Duration::from_secs(system.timeout.into()).max(TIMEOUT_MIN);
+    options.attempts = (system.attempts as usize).saturating_sub(1);
+    // With EDNS, seven members fit into a datagram, where TCP may be blocked.
     options.edns0 = true;
-    options.try_tcp_on_error = true;
-    options.num_concurrent_reqs = 1;
-    options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
 
-    builder.build()
+    let mut servers = Vec::new();
+    for address in server_addresses(&system) {
+        for mut server in [NameServerConfig::udp(address.ip()), NameServerConfig::tcp(address.ip())]
+        {
+            server.connections[0].port = address.port();
+
+            let config = ResolverConfig::from_parts(domain.clone(), search.clone(), vec![server]);
+            let builder = Resolver::builder_with_config(config, TokioRuntimeProvider::new());
+            let resolver = builder.with_options(options.clone()).build()?;
+            servers.push(NameServer { address, resolver });
+        }
+    }
+    Ok(servers)
 }
 
-fn only(address: SocketAddr) -> ResolverConfig {
-    let mut server = NameServerConfig::udp_and_tcp(address.ip());
-    for connection in &mut server.connections {
-        connection.port = address.port();
+/// The server is on this machine unless the environment or the system names one.
+fn server_addresses(system: &resolv_conf::Config) -> Vec<SocketAddr> {
+    if let Some(address) = std::env::var(SERVER_VARIABLE).ok().and_then(|text| text.parse().ok()) {
+        return vec![address];
+    }
+    if system.nameservers.is_empty() {
+        return vec![SocketAddr::from((Ipv4Addr::LOCALHOST, PORT))];
     }
 
-    ResolverConfig::from_parts(None, Vec::new(), vec![server])
+    system.nameservers.iter().map(|ip| SocketAddr::new(ip.into(), PORT)).collect()
+}
+
+#[derive(Clone)]
+struct NameServer {
+    address: SocketAddr,
+    resolver: TokioResolver,
+}
+
+/// Why a lookup failed. The messages begin as Go's.
+#[derive(Debug, thiserror::Error)]
+enum LookupError {
+    #[error("lookup {name} on {server}: no such host")]
+    NotFound { name: String, server: SocketAddr },
+    #[error("lookup {name} on {server}: {source}")]
+    Failed { name: String, server: SocketAddr, source: Box<NetError> },
+}
+
+/// The SRV records of a name, from the first server that says whether it has any. The next server
+/// is asked as well when one fails, or after [`NEXT_SERVER_DELAY`].
+async fn lookup(servers: &[NameServer], name: &str) -> Result<Vec<Target>, LookupError> {
+    let mut unasked = servers.iter().cloned();
+    let mut queries = JoinSet::new();
+    let mut first_failure = None;
+
+    loop {
+        if let Some(server) = unasked.next() {
+            queries.spawn(ask(server, name.to_owned()));
+        }
+
+        let Ok(finished) = timeout(NEXT_SERVER_DELAY, queries.join_next()).await else { continue };
+        let Some(finished) = finished else {
+            return Err(first_failure.expect("there is always a server"));
+        };
+
+        match finished.expect("a query does not panic") {
+            Err(failure @ LookupError::Failed { .. }) => first_failure.get_or_insert(failure),
+            answer => return answer,
+        };
+    }
+}
+
+async fn ask(server: NameServer, name: String) -> Result<Vec<Target>, LookupError> {
+    let NameServer { address: server, resolver } = server;
+
+    match query(&resolver, &name).await {
+        Ok(targets) => Ok(targets),
+        Err(error) if error.is_no_records_found() => Err(LookupError::NotFound { name, server }),
+        Err(error) => Err(LookupError::Failed { name, server, source: error.into() }),
+    }
 }
 
 /// The SRV records of a name, in order. The search list completes a relative name.
-async fn lookup(resolver: &TokioResolver, name: &str) -> Result<Vec<Target>, NetError> {
-    let response = resolver.srv_lookup(name).await?;
+async fn query(resolver: &TokioResolver, name: &str) -> Result<Vec<Target>, NetError> {
+    // A name in ASCII may have underscores, as those of Docker Compose do.
+    let response = resolver.srv_lookup(Name::from_ascii(name)?).await?;
 
     let mut targets = Vec::new();
     for record in response.answers() {
@@ -127,4 +207,18 @@ async fn lookup(resolver: &TokioResolver, name: &str) -> Result<Vec<Target>, Net
 
     targets.sort();
     Ok(targets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn invalid_search_domain_leaves_the_servers_in_use() {
+        let servers = name_servers(b"nameserver 127.0.0.8\nsearch a..b example\n").unwrap();
+        let addresses: Vec<String> =
+            servers.iter().map(|server| server.address.to_string()).collect();
+
+        assert_eq!(addresses, ["127.0.0.8:53", "127.0.0.8:53"]);
+    }
 }

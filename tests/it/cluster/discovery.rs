@@ -156,31 +156,36 @@ fn requests_to_a_silent_registry_time_out_and_are_logged() {
 fn serve_dns(socket: &UdpSocket, ports: &[u16]) {
     let mut bytes = [0; 4096];
     while let Ok((length, client_address)) = socket.recv_from(&mut bytes) {
-        let Ok(request) = Packet::parse(&bytes[..length]) else { continue };
-        let mut response = Packet::new_reply(request.id());
-        let Some(query) = request.questions.first() else { continue };
-        response.questions.push(query.clone());
-
-        let name = query.qname.to_string();
-        let service = name.strip_suffix("._tcp.example.test").unwrap_or_default();
-        if ["_etcd-server", "_etcd-client", "_etcd-server-blue", "_etcd-client-blue"]
-            .contains(&service)
-        {
-            for port in ports {
-                let target = Name::new_unchecked("127.0.0.1");
-                let srv = SRV { priority: 0, weight: 0, port: *port, target };
-                response.answers.push(ResourceRecord::new(
-                    query.qname.clone(),
-                    CLASS::IN,
-                    60,
-                    RData::SRV(srv),
-                ));
-            }
-        } else {
-            *response.rcode_mut() = RCODE::NameError;
+        if let Some(response) = respond(&bytes[..length], ports) {
+            socket.send_to(&response, client_address).unwrap();
         }
-        socket.send_to(&response.build_bytes_vec().unwrap(), client_address).unwrap();
     }
+}
+
+fn respond(request: &[u8], ports: &[u16]) -> Option<Vec<u8>> {
+    let request = Packet::parse(request).ok()?;
+    let mut response = Packet::new_reply(request.id());
+    let query = request.questions.first()?;
+    response.questions.push(query.clone());
+
+    let name = query.qname.to_string();
+    let service = name.strip_suffix("._tcp.example.test").unwrap_or_default();
+    if ["_etcd-server", "_etcd-client", "_etcd-server-blue", "_etcd-client-blue"].contains(&service)
+    {
+        for port in ports {
+            let target = Name::new_unchecked("127.0.0.1");
+            let srv = SRV { priority: 0, weight: 0, port: *port, target };
+            response.answers.push(ResourceRecord::new(
+                query.qname.clone(),
+                CLASS::IN,
+                60,
+                RData::SRV(srv),
+            ));
+        }
+    } else {
+        *response.rcode_mut() = RCODE::NameError;
+    }
+    response.build_bytes_vec().ok()
 }
 
 pub(crate) fn port_number(port: &Port) -> u16 {
@@ -217,4 +222,50 @@ async fn srv_discovery_works_for_members_and_clients() {
     bootstrap_and_read_via_srv(&["--discovery-srv=example.test"]).await;
     bootstrap_and_read_via_srv(&["--discovery-srv=example.test", "--discovery-srv-name=blue"])
         .await;
+}
+
+/// Twenty records do not fit into a datagram. Some servers cut it within a record.
+#[test]
+fn srv_records_are_fetched_over_tcp_if_the_datagram_is_cut() {
+    use std::io::{Read as _, Write as _};
+
+    let server = norn_tests::Server::start();
+    let ports = [port_number(&server.client_port); 20];
+
+    // A reservation covers only TCP, so the same number may be in use for UDP.
+    let (dns_port, socket) = std::iter::repeat_with(|| Port::reserve().unwrap())
+        .take(100)
+        .find_map(|port| UdpSocket::bind(port.address()).ok().map(|socket| (port, socket)))
+        .unwrap();
+    let listener = std::net::TcpListener::bind(dns_port.address()).unwrap();
+
+    std::thread::spawn(move || {
+        let mut query = [0; 4096];
+        while let Ok((length, client)) = socket.recv_from(&mut query) {
+            let mut response = respond(&query[..length], &ports).unwrap();
+            if response.len() > 500 {
+                response.truncate(500);
+                response[2] |= 2;
+            }
+            socket.send_to(&response, client).unwrap();
+        }
+    });
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut length = [0; 2];
+            while stream.read_exact(&mut length).is_ok() {
+                let mut query = vec![0; u16::from_be_bytes(length).into()];
+                stream.read_exact(&mut query).unwrap();
+
+                let response = respond(&query, &ports).unwrap();
+                let length = (response.len() as u16).to_be_bytes();
+                drop(stream.write_all(&[&length[..], &response].concat()));
+            }
+        }
+    });
+
+    let mut command = std::process::Command::new(nornctl_path());
+    command.env("NORN_DNS_SERVER", dns_port.address());
+    command.args(["--discovery-srv=example.test", "put", "k", "v"]);
+    assert_eq!(norn_tests::command::run(&mut command, TIMEOUT).ok(), "OK\n");
 }
