@@ -12,22 +12,23 @@ use norn_archive::{Target, Timestamp};
 /// The forms of a time, for `strptime`, in which a space also stands for none. Each has one of
 /// [`CLOCKS`] and one of [`ZONES`]. A date of numbers begins with the year, because 01/02/2026 has
 /// two readings.
-const LAYOUTS: [&str; 9] = [
+const LAYOUTS: [&str; 10] = [
     "%Y-%m-%dT{clock}{zone}",
     "%Y-%m-%d {clock}{zone}",
     "%Y/%m/%d {clock}{zone}",
-    "%Y%m%dT%H%M%S{zone}",
     // These are printed by `date` in English locales, by `date -R`, by git and by systemd.
     "%a %b %d {clock}{zone} %Y",
+    "%a %d %b {clock}{zone} %Y",
     "%a %d %b %Y {clock}{zone}",
+    "%A %d %B %Y {clock}{zone}",
     "%a, %d %b %Y {clock}{zone}",
     "%a %b %d {clock} %Y{zone}",
     "%a %Y-%m-%d {clock}{zone}",
 ];
 /// Those with AM or PM come first, because `%Q` would take that word for a zone.
-const CLOCKS: [&str; 5] = ["%I:%M:%S %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M:%S,%f", "%H:%M"];
-/// `%Q` is any name. Go prints it after the offset, or the offset again if the zone has no name.
-const ZONES: [&str; 7] = ["", " %z", " %:::z", " %Q", "[%Q]", " %z %Q", " %z %z"];
+const CLOCKS: [&str; 5] = ["%I:%M:%S%.f %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M:%S,%f", "%H:%M"];
+/// `%Q` is any name, or an offset.
+const ZONES: [&str; 6] = ["", " %z", " %:::z", " %Q", "[%Q]", "%:z[%Q]"];
 const UTC_NAMES: [&str; 3] = ["Z", "UTC", "GMT"];
 
 /// An earlier year is a day or a month in the wrong place.
@@ -118,22 +119,54 @@ fn parse_time(
 }
 
 fn parse_fields(text: &str) -> Option<BrokenDownTime> {
-    // Go appends a reading of the monotonic clock.
-    let text = text.split(" m=").next()?.to_uppercase();
+    let mut words: Vec<String> = text.split(' ').map(str::to_uppercase).collect();
 
-    // A zone without a name is printed as its hours, such as `+03`. `%z` needs minutes too.
-    let is_hours = |word: &str| word.len() == 3 && word.starts_with(['+', '-']);
-    let words = text
-        .split(' ')
-        .map(|word| if is_hours(word) { format!("{word}00") } else { word.to_owned() });
-    let text = words.collect::<Vec<_>>().join(" ");
+    // Go appends a reading of the monotonic clock.
+    words.pop_if(|word| word.starts_with("M="));
+
+    // A zone without a name is printed as its hours, such as `+03`, by Go after the same offset.
+    for word in words.iter_mut().filter(|word| word.len() == 3 && word.starts_with(['+', '-'])) {
+        word.push_str("00");
+    }
+    words.dedup_by(|word, previous| word == previous && word.starts_with(['+', '-']));
+
+    // Go prints the zone's abbreviation after its offset.
+    if matches!(&words[..], [.., offset, name] if is_abbreviation_of(name, offset)) {
+        words.pop();
+    }
+
+    // An offset in brackets would replace the one before them.
+    let text = words.join(" ");
+    if !has_whole_clock_fields(&text) || text.contains("[+") || text.contains("[-") {
+        return None;
+    }
 
     let with_clocks = |layout: &'static str| CLOCKS.map(|clock| layout.replace("{clock}", clock));
     let with_zones = |layout: String| ZONES.map(|zone| layout.replace("{zone}", zone));
     let mut patterns = LAYOUTS.into_iter().flat_map(with_clocks).flat_map(with_zones);
 
     let parsed = patterns.find_map(|pattern| BrokenDownTime::parse(pattern, &text).ok())?;
-    parsed.year().is_some_and(|year| year >= FIRST_YEAR).then_some(parsed)
+    let has_stray_meridiem = matches!(parsed.iana_time_zone(), Some("AM" | "PM"));
+
+    (parsed.year()? >= FIRST_YEAR && !has_stray_meridiem).then_some(parsed)
+}
+
+/// An abbreviation has at least three letters, which tells it from AM and PM.
+fn is_abbreviation_of(name: &str, offset: &str) -> bool {
+    let is_abbreviation = name.len() >= 3 && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+    let is_contradicted = UTC_NAMES.contains(&name) && offset != "+0000";
+
+    is_abbreviation && offset.starts_with(['+', '-']) && !is_contradicted
+}
+
+/// `strptime` would read a cut `14:5` as 14:05, and `12-114:05` as the 11th at 04:05.
+fn has_whole_clock_fields(text: &str) -> bool {
+    text.match_indices(':').all(|(at, _)| {
+        let digits_before = text[..at].bytes().rev().take_while(u8::is_ascii_digit).count();
+        let digits_after = text[at + 1..].bytes().take_while(u8::is_ascii_digit).count();
+
+        digits_before <= 2 && digits_after == 2
+    })
 }
 
 /// Finds the instant at which the clock of `zone` showed `datetime` with this abbreviation. That
@@ -201,7 +234,10 @@ mod tests {
             " 2026-12-25\u{a0} 14:05:00\r\n",
             "2026-12-25 13:05 UTC",
             "2026-12-25 14:05:00 +0100",
-            "20261225T130500Z",
+            "2026-12-25T14:05:00+01:00[Europe/Berlin]",
+            "2026-12-25 2:05:00.0001 PM",
+            "Fri 25 Dec 13:05:00 GMT 2026",
+            "Friday 25 December 2026 02:05:00 PM CET",
             "2026-12-25 14:05[Europe/Berlin]",
             "2026-12-25 14:05:00,000",
             "2026-12-25 08:05:00-05",
@@ -255,7 +291,14 @@ mod tests {
             ("2026-12-25", "a date and a time of day"),
             ("14:05", "a date and a time of day"),
             ("01/02/2026 14:05", "expected a revision"),
-            ("2026-12-25 14:05 pm", "PM is not the local time zone"),
+            ("2026-12-25 14:05 pm", "expected a revision"),
+            ("2026-12-25 2:05 +0100 PM", "expected a revision"),
+            ("2026-12-25 14:05 +0100 +0500", "expected a revision"),
+            ("2026-12-25 14:05+01:00[+05:00]", "expected a revision"),
+            ("2026-12-25 2:05 +0100 p.m.", "expected a revision"),
+            ("2026-12-114:05", "expected a revision"),
+            ("2026-12-25 14:5", "expected a revision"),
+            ("2026-12-25 14:05 m=1 +0900", "expected a revision"),
             ("2026-12-25 14:05 +0100 UTC", "expected a revision"),
             ("2026-12-25 14:05 UTC+1", "UTC+1 is not the local time zone"),
             ("2026-12-25 14.05", "expected a revision"),
