@@ -565,6 +565,17 @@ mod tests {
     #[test]
     fn parent_commands_print_help() {
         assert!(matches!(parse("member", &[]), Ok(ParseOutcome::Help(_))));
+        for line in [
+            "member help",
+            "member help list",
+            "member nothing --help",
+            "member nothing -h --debug",
+            "help member nothing",
+            "help nothing",
+        ] {
+            assert!(matches!(parse(line, &[]), Ok(ParseOutcome::Help(_))), "{line}");
+        }
+        assert!(parse("member lst --name help", &[]).is_err());
         assert!(matches!(parse("get --help", &[]), Ok(ParseOutcome::Help(_))));
         assert!(matches!(parse("--endpoints x", &[]), Ok(ParseOutcome::Help(_))));
     }

@@ -46,7 +46,15 @@ static MOVED: &[CommandSpec] = &[command(
 /// that has moved.
 pub(crate) fn forward(grammar: &CliSpec, args: &[String]) -> CommandResult {
     let moved = CliSpec { program: grammar.program.clone(), commands: MOVED, ..*grammar };
-    let Ok(ParseOutcome::Run(line)) = moved.parse(args, &[]) else { return Ok(()) };
+    let is_named = args
+        .windows(2)
+        .any(|words| words[0] == "snapshot" && ["restore", "status"].contains(&&words[1][..]));
+
+    let line = match moved.parse(args, &[]) {
+        Ok(ParseOutcome::Run(line)) => line,
+        Err(error) if is_named && error.message.starts_with("unknown flag") => return Err(error),
+        _ => return Ok(()),
+    };
 
     // The tool of the same installation is preferred to the one in `PATH`.
     let beside = std::env::current_exe().map(|own| own.with_file_name(OFFLINE_TOOL));

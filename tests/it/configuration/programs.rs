@@ -91,6 +91,7 @@ fn snapshot_commands_of_etcdctl_3_5_run_nornutl() {
     ctl("snapshot restore a.db --data-dir d --mark-compacted --bump-revision 100").ok();
     assert!(utl("snapshot status d").ok().contains(", 102, "));
 
+    assert!(ctl("snapshot restore a.db --dta-dir d").stderr.contains("unknown flag: --dta-dir"));
     assert!(ctl("snapshot").ok().contains("Commands:"));
     assert!(ctl("snapshot s").stderr.contains("snapshot save expects"));
 }

@@ -12,6 +12,7 @@ use crate::exit::{self, CommandError, CommandResult};
 
 /// The hidden command that writes the man pages to a directory, for the packages.
 const MAN_COMMAND: &str = "__man";
+const UNKNOWN_COMMAND: &str = "unknown command";
 
 #[derive(Debug)]
 pub enum ParseOutcome {
@@ -29,18 +30,24 @@ impl CliSpec {
         if let [first, directory] = words
             && first == MAN_COMMAND
         {
-            clap_mangen::generate_to(self.documentation(), directory).or_else(exit::failed)?;
+            let versioned = self.documentation().version(env!("CARGO_PKG_VERSION"));
+            let command = versioned.propagate_version(true).disable_version_flag(true);
+
+            clap_mangen::generate_to(command, directory).or_else(exit::failed)?;
             return Ok(ParseOutcome::Help(String::new()));
         }
 
         let root = self.root();
-        let (spec, mut line) = self.read(&root, Vec::new(), words)?;
+        let (spec, mut line) = match self.read(&root, Vec::new(), words) {
+            Ok(read) => read,
+            Err(error) => return self.help_of_group(words, error),
+        };
 
         let text = match line.path[..] {
             _ if line.bool(HELP.name) || !spec.subs.is_empty() => self.help(spec, &line.path),
             ["help"] => {
-                let (spec, line) = self.read(&root, Vec::new(), &line.args)?;
-                self.help(spec, &line.path)
+                let (spec, path) = self.find_command(&root, &line.args);
+                self.help(spec, &path)
             }
             ["options"] => line.limit_arguments(0).map(|()| self.global_options_help())?,
             ["completion"] => self.completion(&line)?,
@@ -63,6 +70,13 @@ impl CliSpec {
         spec: &CommandSpec,
         words: &[String],
     ) -> CommandResult<CommandLine> {
+        // A transaction may have thousands of lines, and most have no flag.
+        if !words.iter().any(|word| word.starts_with('-')) {
+            let mut line = CommandLine::new(vec![spec.name], &self.flags_of(spec));
+            line.args = words.to_vec();
+            return Ok(line);
+        }
+
         let (_, line) = self.read(spec, vec![spec.name], words)?;
         if line.bool(HELP.name) {
             return exit::failed("pflag: help requested");
@@ -127,6 +141,35 @@ impl CliSpec {
         Ok((spec, line))
     }
 
+    /// The last command that the first of these words name.
+    fn find_command<'a>(
+        &self,
+        root: &'a CommandSpec,
+        words: &[String],
+    ) -> (&'a CommandSpec, Vec<&'static str>) {
+        let mut beginnings = (0..=words.len()).rev().map(|len| &words[..len]);
+        let read = beginnings.find_map(|words| self.read(root, Vec::new(), words).ok());
+
+        read.map_or((root, Vec::new()), |(spec, line)| (spec, line.path))
+    }
+
+    /// As in etcd's tools, `member help` and `member nothing --help` describe `member`. Any other
+    /// invalid line gives its `error`.
+    fn help_of_group(&self, words: &[String], error: CommandError) -> CommandResult<ParseOutcome> {
+        let Some(unknown) = error.message.strip_prefix(UNKNOWN_COMMAND) else { return Err(error) };
+
+        let has_help_flag = words.iter().any(|word| word == "--help" || word == "-h");
+        if !has_help_flag && !unknown.starts_with(r#" "help""#) {
+            return Err(error);
+        }
+
+        let root = self.root();
+        match self.find_command(&root, words) {
+            (_, path) if path.is_empty() => Err(error),
+            (spec, path) => Ok(ParseOutcome::Help(self.help(spec, &path))),
+        }
+    }
+
     fn help(&self, spec: &CommandSpec, path: &[&str]) -> String {
         self.describe(spec, path, Purpose::Documentation).render_help().to_string()
     }
@@ -173,7 +216,7 @@ fn usage_error(error: &clap::Error) -> CommandError {
             format!("unknown flag: {flag}")
         }
         (ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand, Some(word)) => {
-            format!("unknown command {}", go::quote(word.as_bytes()))
+            format!("{UNKNOWN_COMMAND} {}", go::quote(word.as_bytes()))
         }
         _ => first_line.trim_start_matches("error: ").to_owned(),
     };
