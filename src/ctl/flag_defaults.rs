@@ -541,8 +541,8 @@ mod tests {
     #[test]
     fn invalid_command_lines_are_rejected() {
         let message = |text: &str| parse(text, &[]).unwrap_err().message;
-        assert_eq!(message("nothing"), "unknown command \"nothing\"");
-        assert_eq!(message("member nothing"), "unknown command \"nothing\"");
+        assert_eq!(message("nothing"), "unknown command \"nothing\" for \"etcdctl\"");
+        assert_eq!(message("member nothing"), "unknown command \"nothing\" for \"etcdctl member\"");
         assert_eq!(message("get a --nope"), "unknown flag: --nope");
         assert_eq!(message("--lease 1 get a"), "unknown flag: --lease");
         assert_eq!(message("get -x a"), "unknown flag: -x");

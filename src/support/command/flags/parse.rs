@@ -154,20 +154,21 @@ impl CliSpec {
     }
 
     /// As in etcd's tools, `member help` and `member nothing --help` describe `member`. Any other
-    /// invalid line gives its `error`.
+    /// invalid line gives its `error`, which names the group of an unknown command.
     fn help_of_group(&self, words: &[String], error: CommandError) -> CommandResult<ParseOutcome> {
         let Some(unknown) = error.message.strip_prefix(UNKNOWN_COMMAND) else { return Err(error) };
 
+        let root = self.root();
+        let (spec, path) = self.find_command(&root, words);
+
         let has_help_flag = words.iter().any(|word| word == "--help" || word == "-h");
-        if !has_help_flag && !unknown.starts_with(r#" "help""#) {
-            return Err(error);
+        if !path.is_empty() && (has_help_flag || unknown.starts_with(r#" "help""#)) {
+            return Ok(ParseOutcome::Help(self.help(spec, &path)));
         }
 
-        let root = self.root();
-        match self.find_command(&root, words) {
-            (_, path) if path.is_empty() => Err(error),
-            (spec, path) => Ok(ParseOutcome::Help(self.help(spec, &path))),
-        }
+        let group = [&[self.program.as_str()], &path[..]].concat().join(" ");
+        let message = format!("{} for {}", error.message, go::quote(group.as_bytes()));
+        Err(CommandError { message, ..error })
     }
 
     fn help(&self, spec: &CommandSpec, path: &[&str]) -> String {
@@ -189,9 +190,20 @@ impl CliSpec {
     }
 
     fn completion(&self, line: &CommandLine) -> CommandResult<String> {
-        line.limit_arguments(1)?;
-        let Some(Ok(shell)) = line.args.first().map(|name| name.parse::<Shell>()) else {
-            return exit::failed("completion needs a shell: bash, fish, powershell or zsh");
+        let refuse = |message: String| CommandError {
+            after: "Name one shell: bash, fish, powershell or zsh".to_owned(),
+            ..CommandError::new(exit::ERROR, message)
+        };
+
+        let [name] = &line.args[..] else {
+            return Err(refuse(format!("accepts 1 arg(s), received {}", line.args.len())));
+        };
+        let Ok(shell) = name.parse::<Shell>() else {
+            let name = go::quote(name.as_bytes());
+            return Err(refuse(format!(
+                "invalid argument {name} for \"{} completion\"",
+                self.program
+            )));
         };
 
         let mut script = Vec::new();
