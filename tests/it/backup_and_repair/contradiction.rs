@@ -116,9 +116,9 @@ async fn member_that_cannot_repair_itself_votes_but_serves_nobody() {
 async fn contradicted_leader_spreads_no_data_and_resigns() {
     let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
     let mut cluster = diverged_cluster(&etcd, "amount-1000", 1).await;
-    for server in &mut cluster.servers {
-        server.setup.flags.push("--snapshot-catchup-entries=1".to_owned());
-    }
+
+    // A leader with such a short log could replace the wrong store before it is compared.
+    cluster.servers[2].setup.flags.push("--snapshot-catchup-entries=1".to_owned());
     cluster.servers[..2].iter_mut().for_each(Server::launch);
     launch_as_norn(&mut cluster.servers[2]);
     cluster.servers[2].wait_log("the contradicted store is not replaced");
