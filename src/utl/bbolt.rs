@@ -103,8 +103,10 @@ impl Database {
             checksum = Some(bytes);
         }
 
-        let reader = BoltReader::open(DatabaseFile { file, length })
-            .map_err(|source| DatabaseError::Format { path: path.to_owned(), source })?;
+        let named = |source| DatabaseError::Format { path: path.to_owned(), source };
+        let reader = BoltReader::open(DatabaseFile { file, length }).map_err(named)?;
+        reader.check_etcd_buckets().map_err(named)?;
+
         Ok(Database { reader, checksum, bytes: length })
     }
 

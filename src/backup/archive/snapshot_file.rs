@@ -101,7 +101,10 @@ pub(crate) struct Database<'a> {
 
 impl Database<'_> {
     pub(crate) fn open(spool: &Spool) -> Result<Database<'_>, Error> {
-        Ok(Database { reader: BoltReader::open(spool)? })
+        let reader = BoltReader::open(spool)?;
+        reader.check_etcd_buckets()?;
+
+        Ok(Database { reader })
     }
 
     /// Visits the rows of a bucket in order. A missing bucket has none.

@@ -40,15 +40,8 @@ pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<DatabaseSu
         next = read_rows(&db, file, Table::Lease, &from, BATCH_RECORDS.get())?.1;
     }
 
-    let mut next = Some(Bytes::new());
-    // This main and sub revision precede every valid one.
-    let mut last = (0, -1);
     let mut revisions = 0;
-    while let Some(from) = next {
-        let (batch, rest) = read_revisions(&db, file, &from, &mut last)?;
-        next = rest;
-        revisions += batch.len();
-    }
+    visit_revisions(reader, file, &mut |batch| revisions += batch.len())?;
 
     let is_version =
         |row: &&TableRecord| row.table == Table::Cluster && row.key == "clusterVersion";
@@ -63,6 +56,26 @@ pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<DatabaseSu
     })
 }
 
+/// Visits all revisions of a database, in batches.
+pub(super) fn visit_revisions<R: Reader>(
+    reader: &R,
+    file: &FileName,
+    visit: &mut dyn FnMut(&[RevisionRecord]),
+) -> Result<(), BootError> {
+    let db = BoltReader::open_lazily(FileSource { disk: reader, file: file.clone() })?;
+
+    let mut next = Some(Bytes::new());
+    // This main and sub revision precede every valid one.
+    let mut last = (0, -1);
+    while let Some(from) = next {
+        let (batch, rest) = read_revisions(&db, file, &from, &mut last)?;
+        next = rest;
+        visit(&batch);
+    }
+
+    Ok(())
+}
+
 /// Checks that an import would accept the members of a database.
 pub(crate) fn check_members<R: Reader>(
     reader: &R,
@@ -75,7 +88,7 @@ pub(crate) fn check_members<R: Reader>(
         return Ok(());
     }
 
-    let db = BoltReader::open(FileSource { disk: reader, file: file.clone() })?;
+    let db = BoltReader::open_lazily(FileSource { disk: reader, file: file.clone() })?;
     let (index, _, mut tables) = read_small_tables(&db, file)?;
     recorded.correct(index, &mut tables).map(drop)
 }
@@ -85,6 +98,8 @@ fn read_small_tables<S: PageSource>(
     db: &BoltReader<S>,
     file: &FileName,
 ) -> Result<(u64, u64, Vec<TableRecord>), BootError> {
+    db.check_etcd_buckets()?;
+
     let mut index = 0;
     let mut term = 0;
     let mut tables = Vec::new();
@@ -146,7 +161,7 @@ impl<R: Reader> Import<R> {
         let applied = log.applied_index();
         assert!((main, applied) == (0, 0), "{file} is added to revision {main}, entry {applied}");
 
-        let db = BoltReader::open(FileSource { disk: &reader, file: file.clone() })?;
+        let db = BoltReader::open_lazily(FileSource { disk: &reader, file: file.clone() })?;
         let (index, term, mut tables) = read_small_tables(&db, file)?;
         let notes = recorded.correct(index, &mut tables)?;
 
@@ -160,7 +175,8 @@ impl<R: Reader> Import<R> {
     /// Emits the next batch, or `None` when the import is complete.
     pub(crate) fn step(&mut self, ops: &mut Vec<DiskOp>) -> Result<Option<ImportBatch>, BootError> {
         // Each step opens the database again, which costs only two small reads.
-        let db = BoltReader::open(FileSource { disk: &self.reader, file: self.file.clone() })?;
+        let db =
+            BoltReader::open_lazily(FileSource { disk: &self.reader, file: self.file.clone() })?;
 
         let mut leases = Vec::new();
         let mut revisions = Vec::new();

@@ -38,6 +38,7 @@
 //! | 8 | 8 | sequence |
 //! | 16 | | if inline: a leaf page |
 
+mod etcd_buckets;
 mod reader;
 mod writer;
 
@@ -90,7 +91,9 @@ impl fmt::Display for BoltError {
             BoltError::Corrupt { page, what } => {
                 write!(f, "database page {page}: {what}; restore the file from a backup or a peer")
             }
-            BoltError::NotABoltFile => f.write_str("not a bbolt database: no valid meta page"),
+            BoltError::NotABoltFile => f.write_str(
+ "not a bbolt database: no valid meta page. If the file is compressed, unpack it first",
+),
         }
     }
 }

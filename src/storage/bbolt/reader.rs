@@ -1,6 +1,8 @@
 //! The bbolt reader. Every length and offset is bounds-checked, so arbitrary input yields at worst
-//! an error.
+//! an error. bbolt has no checksums, so the shape of its tree is the only evidence of damage: the
+//! keys ascend, each page stays within the keys of its parent, and no page is used twice.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -14,7 +16,7 @@ use super::{
 pub struct BoltReader<S> {
     source: S,
     page_bytes: u32,
-    root: u64,
+    pub(super) root: u64,
     /// First page number never used.
     pages: u64,
     txid: u64,
@@ -45,11 +47,46 @@ struct LeafElement {
     value: Bytes,
 }
 
+/// The keys that a page may have: from `min` on, and below `end`.
+#[derive(Clone, Default)]
+struct KeyBounds {
+    min: Bytes,
+    end: Option<Bytes>,
+}
+
 type Visit<'a> = &'a mut dyn FnMut(&LeafElement) -> Result<ControlFlow<()>, BoltError>;
 
 impl<S: PageSource> BoltReader<S> {
-    /// Finds the newest valid meta page.
+    /// Opens the last transaction, and checks all of its pages, as etcd does at its start.
     pub fn open(source: S) -> Result<BoltReader<S>, BoltError> {
+        let reader = BoltReader::open_lazily(source)?;
+
+        let mut used = BTreeSet::new();
+        let mut check_tree = |root: u64| {
+            let mut claim = |page: &Page| {
+                let pages = page.bytes.len() as u64 / u64::from(reader.page_bytes);
+                match (page.id..page.id + pages).all(|id| used.insert(id)) {
+                    true => Ok(()),
+                    false => Err(corrupt(page.id, "the page is used twice")),
+                }
+            };
+            reader.walk_pages(root, &[], &mut claim, &mut |_| Ok(ControlFlow::Continue(())))
+        };
+
+        check_tree(reader.root)?;
+        for (_, bucket) in reader.buckets()? {
+            match bucket.inline {
+                Some(_) => reader.scan(&bucket, &[], &mut |_, _| ControlFlow::Continue(()))?,
+                None => check_tree(bucket.root)?,
+            }
+        }
+
+        Ok(reader)
+    }
+
+    /// Like [`BoltReader::open`], but checks each page only when it is read. This is for a caller
+    /// that must not block, and that reads all keys before it uses any.
+    pub fn open_lazily(source: S) -> Result<BoltReader<S>, BoltError> {
         let first = parse_meta(&source, 0, 0)?;
 
         // The second meta page's offset is the page size, which the first meta page records. If the
@@ -93,9 +130,7 @@ impl<S: PageSource> BoltReader<S> {
     pub fn buckets(&self) -> Result<Vec<(Bytes, Bucket)>, BoltError> {
         let mut buckets = Vec::new();
         self.walk(self.root, &[], &mut |leaf| {
-            if leaf.is_bucket {
-                buckets.push((Bytes::copy_from_slice(&leaf.key), self.parse_bucket(&leaf.value)?));
-            }
+            buckets.push((Bytes::copy_from_slice(&leaf.key), self.parse_bucket(&leaf.value)?));
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(buckets)
@@ -105,7 +140,7 @@ impl<S: PageSource> BoltReader<S> {
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket>, BoltError> {
         let mut found = None;
         self.walk(self.root, name, &mut |leaf| {
-            if leaf.is_bucket && leaf.key == name {
+            if leaf.key == name {
                 found = Some(self.parse_bucket(&leaf.value)?);
             }
             Ok(ControlFlow::Break(()))
@@ -114,25 +149,25 @@ impl<S: PageSource> BoltReader<S> {
     }
 
     /// Visits keys and values from the first key >= `from`, in byte order, until `visit` breaks.
-    /// Keys and values are slices of their page. Nested buckets, which etcd does not use, are
-    /// skipped.
+    /// Keys and values are slices of their page.
     pub fn scan(
         &self,
         bucket: &Bucket,
         from: &[u8],
         visit: &mut dyn FnMut(&Bytes, &Bytes) -> ControlFlow<()>,
     ) -> Result<(), BoltError> {
-        let mut visit_pair = |leaf: &LeafElement| {
-            if leaf.is_bucket {
-                return Ok(ControlFlow::Continue(()));
-            }
-            Ok(visit(&leaf.key, &leaf.value))
-        };
+        let mut visit_pair = |leaf: &LeafElement| Ok(visit(&leaf.key, &leaf.value));
 
         match &bucket.inline {
             Some(bytes) => {
                 // An inline page has no number. Errors report it as page 0.
                 let page = parse_page(0, bytes.clone())?;
+                if !page.is_leaf {
+                    return Err(corrupt(0, "expected a leaf"));
+                }
+
+                let has_buckets = false;
+                check_page(&page, &KeyBounds::default(), has_buckets)?;
                 walk_leaf(&page, from, &mut visit_pair).map(drop)
             }
             None => self.walk(bucket.root, from, &mut visit_pair),
@@ -195,17 +230,28 @@ impl<S: PageSource> BoltReader<S> {
 
     /// Visits leaf elements from the first key >= `from` on.
     fn walk(&self, root: u64, from: &[u8], visit: Visit<'_>) -> Result<(), BoltError> {
+        self.walk_pages(root, from, &mut |_| Ok(()), visit)
+    }
+
+    /// Like [`BoltReader::walk`], and shows each page to `on_page` first.
+    fn walk_pages(
+        &self,
+        root: u64,
+        from: &[u8],
+        on_page: &mut dyn FnMut(&Page) -> Result<(), BoltError>,
+        visit: Visit<'_>,
+    ) -> Result<(), BoltError> {
         // The branch pages from the root down, each with the index of its next child.
-        let mut path: Vec<(Page, usize)> = Vec::new();
+        let mut path: Vec<(Page, KeyBounds, usize)> = Vec::new();
         let mut seeking = true;
-        let mut next = Some(root);
+        let mut next = Some((root, KeyBounds::default()));
         // A damaged file whose branches share pages would take for ever, so the walk visits at most
         // as many pages as the file has.
         let pages = self.source.length()? / u64::from(self.page_bytes);
         let mut pages_left = pages.min(self.pages);
 
         loop {
-            if let Some(id) = next.take() {
+            if let Some((id, bounds)) = next.take() {
                 pages_left =
                     pages_left.checked_sub(1).ok_or_else(|| corrupt(id, "the tree has a loop"))?;
                 let page = self.page(id)?;
@@ -215,6 +261,13 @@ impl<S: PageSource> BoltReader<S> {
                 pages_left = pages_left
                     .checked_sub(overflow)
                     .ok_or_else(|| corrupt(id, "the tree has a loop"))?;
+
+                // bbolt removes a page that has become empty, unless it is a whole bucket.
+                if page.count == 0 && !(page.is_leaf && id == root) {
+                    return Err(corrupt(id, "the page is empty"));
+                }
+                check_page(&page, &bounds, root == self.root)?;
+                on_page(&page)?;
 
                 // Only the descent to the first leaf searches for `from`. Later pages are visited
                 // from their first element.
@@ -229,16 +282,22 @@ impl<S: PageSource> BoltReader<S> {
                         return Err(corrupt(id, "the tree is too deep"));
                     }
                     let at = if seeking { seek_branch(&page, from)? } else { 0 };
-                    path.push((page, at));
+                    path.push((page, bounds, at));
                 }
             }
 
-            let Some((page, at)) = path.last_mut() else {
+            let Some((page, bounds, at)) = path.last_mut() else {
                 return Ok(());
             };
             if *at < page.count {
-                next = Some(branch_element(page, *at)?.1);
+                let (min, child) = branch_element(page, *at)?;
                 *at += 1;
+
+                let end = match *at < page.count {
+                    true => Some(branch_element(page, *at)?.0),
+                    false => bounds.end.clone(),
+                };
+                next = Some((child, KeyBounds { min, end }));
             } else {
                 path.pop();
             }
@@ -246,12 +305,42 @@ impl<S: PageSource> BoltReader<S> {
     }
 }
 
-/// Visits the elements of a leaf from the first key >= `from` on.
-fn walk_leaf(page: &Page, from: &[u8], visit: Visit<'_>) -> Result<ControlFlow<()>, BoltError> {
-    if !page.is_leaf {
-        return Err(corrupt(page.id, "expected a leaf"));
+/// Checks the keys of a page. Only the top-level tree `has_buckets`, because etcd nests none.
+fn check_page(page: &Page, bounds: &KeyBounds, has_buckets: bool) -> Result<(), BoltError> {
+    // No key is empty, so the first one follows this.
+    let mut previous = Bytes::new();
+    let mut previous_end = 0;
+
+    for at in 0..page.count {
+        let key = if page.is_leaf {
+            let (leaf, begin, end) = leaf_element_at(page, at)?;
+            if leaf.is_bucket != has_buckets {
+                return Err(corrupt(page.id, "a bucket and a value are confused"));
+            }
+
+            // If elements could share bytes, a damaged page would yield the square of its size.
+            if begin < std::mem::replace(&mut previous_end, end) {
+                return Err(corrupt(page.id, "elements overlap"));
+            }
+            leaf.key
+        } else {
+            branch_element(page, at)?.0
+        };
+
+        if key <= previous {
+            return Err(corrupt(page.id, "the keys are out of order"));
+        }
+        if key < bounds.min || bounds.end.as_ref().is_some_and(|end| key >= *end) {
+            return Err(corrupt(page.id, "a key belongs to another page"));
+        }
+        previous = key;
     }
 
+    Ok(())
+}
+
+/// Visits the elements of a leaf from the first key >= `from` on.
+fn walk_leaf(page: &Page, from: &[u8], visit: Visit<'_>) -> Result<ControlFlow<()>, BoltError> {
     let mut low = 0;
     let mut high = page.count;
     while low < high {
@@ -263,17 +352,8 @@ fn walk_leaf(page: &Page, from: &[u8], visit: Visit<'_>) -> Result<ControlFlow<(
         }
     }
 
-    // Elements must not overlap. If they could share bytes, a damaged page would yield the square
-    // of its size.
-    let mut previous_end = 0;
     for at in low..page.count {
-        let (leaf, begin, end) = leaf_element_at(page, at)?;
-        if begin < previous_end {
-            return Err(corrupt(page.id, "elements overlap"));
-        }
-        previous_end = end;
-
-        if visit(&leaf)?.is_break() {
+        if visit(&leaf_element(page, at)?)?.is_break() {
             return Ok(ControlFlow::Break(()));
         }
     }
@@ -338,16 +418,16 @@ fn leaf_element_at(page: &Page, at: usize) -> Result<(LeafElement, usize, usize)
 }
 
 /// First key and page number of a child.
-fn branch_element(page: &Page, at: usize) -> Result<(&[u8], u64), BoltError> {
+fn branch_element(page: &Page, at: usize) -> Result<(Bytes, u64), BoltError> {
     let element = PAGE_HEADER_BYTES + at * ELEMENT_BYTES;
     let key_at = element + u32_at(&page.bytes, element) as usize;
     let end = key_at + u32_at(&page.bytes, element + 4) as usize;
-    let Some(key) = page.bytes.get(key_at..end) else {
+    if page.bytes.get(key_at..end).is_none() {
         return Err(corrupt(page.id, "an element reaches beyond the page"));
-    };
+    }
 
     let child = u64_at(&page.bytes, element + 8);
-    Ok((key, child))
+    Ok((page.bytes.slice(key_at..end), child))
 }
 
 /// The meta page at `offset`, if it is valid. The result is a reader without a source. The parent
@@ -379,6 +459,6 @@ fn parse_meta(
     Ok(is_valid.then_some(BoltReader { source: (), page_bytes, root, pages, txid }))
 }
 
-fn corrupt(page: u64, what: &'static str) -> BoltError {
+pub(super) fn corrupt(page: u64, what: &'static str) -> BoltError {
     BoltError::Corrupt { page, what }
 }

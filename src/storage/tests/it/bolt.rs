@@ -203,3 +203,38 @@ proptest! {
         prop_assert!(read(Bytes::from(bytes)).is_err());
     }
 }
+
+/// A page that has lost its last write is intact, but has the keys of another place in the tree.
+#[test]
+fn leaf_with_the_keys_of_another_is_refused() {
+    let file = write(&large_contents(), 4096);
+    let is_leaf = |page: &usize| {
+        let header = &file[page * 4096..][..16];
+        header[..8] == (*page as u64).to_le_bytes() && header[8] == 2 && header[12..] == [0; 4]
+    };
+    let leaves: Vec<usize> = (2..file.len() / 4096).filter(is_leaf).collect();
+
+    for (from, to) in [(leaves[3], leaves[4]), (leaves[9], leaves[8])] {
+        let mut damaged = file.clone();
+        // The page keeps its number.
+        damaged.copy_within(from * 4096 + 8..(from + 1) * 4096, to * 4096 + 8);
+
+        let error = BoltReader::open(Bytes::from(damaged)).err().expect("the file is refused");
+        assert!(error.to_string().contains("a key belongs to another page"), "{error}");
+    }
+}
+
+#[test]
+fn database_whose_bucket_is_renamed_or_lost_is_refused() {
+    let check = |names: &[&str]| {
+        let index = BTreeMap::from([(b"consistent_index".to_vec(), vec![0, 7])]);
+        let contents = names.iter().map(|name| (name.as_bytes().to_vec(), index.clone())).collect();
+
+        BoltReader::open(Bytes::from(write(&contents, 4096))).unwrap().check_etcd_buckets()
+    };
+
+    assert_eq!(check(&["auth", "key", "meta", "norn"]), Ok(()));
+    for damaged in [&["autg", "key", "meta"][..], &["auth", "meta"], &["auth", "key"]] {
+        assert!(check(damaged).is_err(), "{damaged:?}");
+    }
+}
