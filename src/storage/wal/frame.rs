@@ -291,7 +291,8 @@ pub(super) fn parse_snapshot(data: Bytes) -> Option<WalSnapshot> {
             Field::Varint(1, index) => snapshot.index = index,
             Field::Varint(2, term) => snapshot.term = term,
             Field::Bytes(3, conf_state) => snapshot.conf_state = conf_state,
-            _ => {}
+            // This may be an entry or a state whose type is damaged.
+            _ => return None,
         }
     }
     Some(snapshot)

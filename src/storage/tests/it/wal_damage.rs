@@ -166,11 +166,19 @@ fn swapped_entry_and_state_types_are_detected() {
     records.retain(|(_, kind)| matches!(kind, RecordKind::Entry | RecordKind::State));
     assert_eq!(records.len(), 10);
     for (offset, kind) in &records {
-        let mut image = disk.snapshot_image();
-        // The record type follows the frame's length and the field's tag.
-        assert!(image.flip_bit(&first_file(), offset + 9, 0));
-        let opened = Wal::open(&mut image, dir(), START, OPTS);
-        assert!(opened.is_err(), "{kind:?} at {offset}: {:?}", opened.map(|(_, replay)| replay));
+        // An entry has the type 2, a state 3, and a snapshot 5.
+        let to_snapshot: &[u8] = if *kind == RecordKind::Entry { &[0, 1, 2] } else { &[1, 2] };
+
+        for bits in [&[0], to_snapshot] {
+            let mut image = disk.snapshot_image();
+            for bit in bits {
+                // The record type follows the frame's length and the field's tag.
+                assert!(image.flip_bit(&first_file(), offset + 9, *bit));
+            }
+
+            let opened = Wal::open(&mut image, dir(), START, OPTS).map(|(_, replay)| replay);
+            assert!(opened.is_err(), "{kind:?} at {offset}, bits {bits:?}: {opened:?}");
+        }
     }
 }
 
