@@ -108,6 +108,7 @@
 //!
 //! The log is deterministic: the same calls emit the same operations.
 
+mod binding;
 mod cache;
 mod checkpoint;
 mod checkpoint_state;

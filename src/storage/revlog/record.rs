@@ -241,9 +241,14 @@ impl BatchHeader {
 
 /// The chain value after this whole batch, if it continues `chain`.
 pub(super) fn check_chain(chain: u32, batch: &[u8]) -> Option<u32> {
-    let found = u32::from_le_bytes(batch[4..8].try_into().expect("four bytes"));
+    let found = stored_chain(batch);
     let holds = chain_after(chain, batch) == found;
     holds.then_some(found)
+}
+
+/// The chain value in the header with which `batch` begins.
+pub(super) fn stored_chain(batch: &[u8]) -> u32 {
+    u32::from_le_bytes(batch[4..8].try_into().expect("four bytes"))
 }
 
 /// Decodes the records of a complete batch at offset `at` of its segment. `None` if they do not

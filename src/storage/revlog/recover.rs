@@ -11,10 +11,13 @@ use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
 use crate::rewrite_unsynced::rewrite_range;
 
+use super::binding;
 use super::checkpoint::{self, CHECKPOINT_MAGIC, INDEX_MAGIC, Manifest, ManifestSegment};
 use super::log::RevisionLog;
 use super::record::{self, BATCH_HEADER_BYTES, BatchHeader};
-use super::segment::{LIVE_MAGIC, NO_VERSION, SEGMENT_HEADER_BYTES, Segment, SegmentName};
+use super::segment::{
+    LIVE_MAGIC, NO_VERSION, SEGMENT_HEADER_BYTES, Segment, SegmentName, chain_of_header,
+};
 use super::{
     CheckpointTicket, Recovered, RevLogError, RevLogOptions, TableRecord, TornTail, sealed,
 };
@@ -344,6 +347,9 @@ impl<R: DiskRead> RevisionLog<R> {
             if segment.bytes > len {
                 return Err(corrupt(&file, len, "the file ends before its records"));
             }
+            if binding::is_other_segment(disk, &file, name, segment.bytes, segment.chain)? {
+                return Err(corrupt(&live_file, 0, "this file or its segment is another store's"));
+            }
             segment.live_durable = Some(segment.live_records);
         }
         Ok(segment)
@@ -352,9 +358,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Whether the segment after the loaded ones may have this chain value in its header.
     fn is_own_segment(&self, name: SegmentName, chain: u32) -> bool {
         if name.generation > 0 || name.first == 0 {
-            // These headers hold the log's salt. A salt of 0 on either side is accepted too,
-            // because an older version of Norn, which writes 0, may have run in between.
-            return chain == self.salt || chain == 0 || self.salt == 0;
+            return !binding::has_other_salt(name, chain, self.salt);
         }
 
         let previous_name = SegmentName::appended(name.first - 1);
@@ -626,12 +630,6 @@ pub(super) fn index_batch(
         return Err("revisions out of order");
     }
     Ok(())
-}
-
-/// The chain value in a segment's header, if the header belongs to this segment.
-pub(super) fn chain_of_header(header: &Bytes, name: SegmentName) -> Option<u32> {
-    let chain = u32::from_le_bytes(header.get(28..32)?.try_into().expect("four bytes"));
-    (*header == name.header(chain)).then_some(chain)
 }
 
 pub(super) fn corrupt(file: &FileName, offset: u64, what: &'static str) -> RevLogError {

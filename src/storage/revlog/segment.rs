@@ -84,6 +84,12 @@ impl SegmentName {
     }
 }
 
+/// The chain value in a segment's header, if the header belongs to this segment.
+pub(super) fn chain_of_header(header: &[u8], name: SegmentName) -> Option<u32> {
+    let chain = u32::from_le_bytes(header.get(28..32)?.try_into().expect("four bytes"));
+    (header == name.header(chain)).then_some(chain)
+}
+
 /// Slots per 60 kB buffer of a `.live` file. The allocator reuses buffers of this size, whereas
 /// megabytes at once would be fresh pages that the kernel must zero.
 const LIVE_CHUNK_SLOTS: Knob<usize> = Knob::new(3_000, 1..=16);
@@ -329,7 +335,6 @@ impl Segment {
         if name != self.name
             || found_version != version
             || body.len() != count as usize * SLOT_BYTES
-            || self.is_foreign_salt(chain)
         {
             return None;
         }
@@ -353,12 +358,6 @@ impl Segment {
         self.live_version = version;
         self.live_version_emitted = version;
         Some(())
-    }
-
-    /// Whether a `.live` file with this chain value was written for a collected segment of another
-    /// log. Older versions wrote 0, in that file or in the segment's header.
-    fn is_foreign_salt(&self, chain: u32) -> bool {
-        self.name.generation > 0 && chain != 0 && self.chain != 0 && chain != self.chain
     }
 }
 

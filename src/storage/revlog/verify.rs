@@ -10,9 +10,11 @@ use crate::disk::{DiskOp, DiskRead, FileName};
 use super::checkpoint::{self, CHECKPOINT_MAGIC, INDEX_MAGIC};
 use super::log::RevisionLog;
 use super::record::{self, BATCH_HEADER_BYTES, BatchHeader, RECORD_HEADER_BYTES, Slot};
-use super::recover::{chain_of_header, corrupt};
-use super::segment::{LIVE_MAGIC, NO_VERSION, SEGMENT_HEADER_BYTES, Segment, SegmentName};
-use super::{RevLogError, sealed};
+use super::recover::corrupt;
+use super::segment::{
+    LIVE_MAGIC, NO_VERSION, SEGMENT_HEADER_BYTES, Segment, SegmentName, chain_of_header,
+};
+use super::{RevLogError, binding, sealed};
 
 /// Bytes per read. A sync of the WAL waits for at most one such read.
 const CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 200..=4_000);
@@ -95,11 +97,11 @@ impl<R: DiskRead> RevisionLog<R> {
 impl FileCheck {
     /// Reads `file` and verifies its checksums, including those that cover dead records.
     pub(crate) fn verify(&self, disk: &impl DiskRead, file: &FileName) -> Result<(), RevLogError> {
-        let (name, written, last_chain) = match self.0 {
+        let (name, written) = match self.0 {
             Content::Sealed { magic } => {
                 return sealed::visit_body(disk, file, magic, CHUNK_BYTES.get(), &mut drop);
             }
-            Content::Segment { name, written, chain, .. } => (name, written, chain),
+            Content::Segment { name, written, .. } => (name, written),
         };
 
         let mut reader = ChunkedReader::new(disk, file, written);
@@ -126,7 +128,14 @@ impl FileCheck {
             at += slot.record_len() as u64;
         }
 
-        if name.generation == 0 && last_chain.is_some_and(|last| last != chain) {
+        self.verify_owner(disk, file)
+    }
+
+    /// Verifies that a segment is not that of another store, whose checksums are right too.
+    fn verify_owner(&self, disk: &impl DiskRead, file: &FileName) -> Result<(), RevLogError> {
+        if let Content::Segment { name, written, chain: Some(chain), .. } = self.0
+            && binding::is_other_segment(disk, file, name, written, chain)?
+        {
             return Err(corrupt(file, 0, "the batches are those of another log"));
         }
         Ok(())
@@ -139,6 +148,8 @@ impl FileCheck {
         file: &FileName,
     ) -> Result<(), RevLogError> {
         let Content::Segment { written, slots, .. } = &self.0 else { return Ok(()) };
+        self.verify_owner(disk, file)?;
+
         let mut reader = ChunkedReader::new(disk, file, *written);
         let on_disk = slots.iter().take_while(|slot| u64::from(slot.offset) < *written);
         for slot in on_disk.filter(|slot| !slot.is_dead()) {

@@ -16,8 +16,10 @@ use crate::salvage::{Damage, list, read_file};
 use self::segment_scan::{ScanItem, SegmentScan};
 use super::checkpoint::{self, CHECKPOINT_MAGIC, INDEX_MAGIC, Manifest};
 use super::record::{self, Slot};
-use super::segment::{LIVE_MAGIC, NO_VERSION, Segment, SegmentName};
-use super::{RevLogError, Table, TableRecord, sealed};
+use super::segment::{
+    LIVE_MAGIC, NO_VERSION, SEGMENT_HEADER_BYTES, Segment, SegmentName, chain_of_header,
+};
+use super::{RevLogError, Table, TableRecord, binding, sealed};
 
 /// Main and sub revision.
 type Revision = (i64, i64);
@@ -204,6 +206,7 @@ enum DeadRecords {
     Listed {
         live: Vec<Slot>,
         covers: usize,
+        chain: u32,
     },
     Unknown,
 }
@@ -243,7 +246,17 @@ impl<D: DiskRead> Scanner<'_, D> {
     /// Adds the records, gaps, recovery points and damage of one segment to the salvaged log.
     fn scan_segment(&mut self, name: SegmentName) {
         let file = name.file(self.dir);
-        let bytes = read_file(self.disk, &file, &mut self.log.damage);
+        let mut dead_records = self.read_dead_records(name);
+        let mut bytes = read_file(self.disk, &file, &mut self.log.damage);
+
+        // It is not known which file is the foreign one, so neither may pass for data.
+        if bytes.as_ref().is_some_and(|bytes| self.is_foreign(name, bytes, &dead_records)) {
+            let what = "it, its .live file or the checkpoint is another store's, so it is not used";
+            self.log.damage.push(Damage::whole_file(&file, what));
+            bytes = None;
+            dead_records = DeadRecords::Unknown;
+        }
+
         let is_readable = bytes.is_some();
         let bytes = bytes.unwrap_or_default();
         let scan = SegmentScan::scan(name, &bytes, self.chain.unwrap_or(0));
@@ -256,7 +269,6 @@ impl<D: DiskRead> Scanner<'_, D> {
         self.check_continuity(name, &file, first_chain);
         self.chain = (name.generation == 0 && damaged.is_empty()).then_some(chains[0]);
 
-        let dead_records = self.read_dead_records(name);
         let manifest = self.manifest.as_ref();
         let checkpoint_at = manifest
             .filter(|manifest| name == SegmentName::appended(manifest.segment))
@@ -317,6 +329,24 @@ impl<D: DiskRead> Scanner<'_, D> {
             });
         }
         self.is_after_collected |= lacks_dead_records;
+    }
+
+    /// Whether the checkpoint or the `.live` file describes another segment than these `bytes`.
+    fn is_foreign(&self, name: SegmentName, bytes: &[u8], dead_records: &DeadRecords) -> bool {
+        let is_other = |end: u64, chain: u32| {
+            binding::is_other_segment(self.disk, &name.file(self.dir), name, end, chain) == Ok(true)
+        };
+        let contradicts = |manifest: &Manifest| {
+            let header = bytes.get(..SEGMENT_HEADER_BYTES as usize).unwrap_or_default();
+            let first_chain = chain_of_header(header, name);
+            let is_active = name == SegmentName::appended(manifest.segment);
+
+            first_chain.is_some_and(|chain| binding::has_other_salt(name, chain, manifest.salt))
+                || (is_active && is_other(manifest.offset, manifest.chain))
+        };
+
+        self.manifest.as_ref().is_some_and(contradicts)
+            || matches!(dead_records, DeadRecords::Listed { covers, chain, .. } if is_other(*covers as u64, *chain))
     }
 
     /// Begins a gap if a segment's header does not continue the checksum chain. A collected segment
@@ -474,7 +504,8 @@ impl<D: DiskRead> Scanner<'_, D> {
             return Err(Damage::whole_file(&file, "belongs to another segment"));
         }
 
-        Ok(DeadRecords::Listed { live: segment.slots.to_vec(), covers: segment.bytes as usize })
+        let covers = segment.bytes as usize;
+        Ok(DeadRecords::Listed { live: segment.slots.to_vec(), covers, chain: segment.chain })
     }
 }
 

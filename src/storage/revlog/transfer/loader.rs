@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::SegmentList;
 use crate::disk::{DiskRead, FileName};
-use crate::revlog::recover::{BatchReader, chain_of_header, corrupt, index_batch};
-use crate::revlog::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentName};
+use crate::revlog::recover::{BatchReader, corrupt, index_batch};
+use crate::revlog::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentName, chain_of_header};
 use crate::revlog::{RevLogError, RevLogOptions, RevisionLog, RevisionRecord, TableRecord, record};
 
 /// Reads received segments one batch at a time. It writes nothing, so after a crash it can simply

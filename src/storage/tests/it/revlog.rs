@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use norn_storage::revlog::salvage::SalvagedLog;
 use norn_storage::revlog::{
     Batch, GcProgress, Recovered, RevLogError, RevLogOptions, RevisionLog, RevisionRecord,
 };
@@ -271,7 +272,45 @@ fn live_file_of_another_logs_collected_segment_is_refused() {
     }
 
     let error = open(&mut own).err().expect("the files are refused");
-    assert!(error.to_string().contains("about another segment"), "{error}");
+    assert!(error.to_string().contains("is another store's"), "{error}");
+}
+
+/// Whichever neighbours the collector has removed, and whether a start or a salvage reads it.
+#[test]
+fn no_segment_or_live_file_of_another_log_passes_for_data() {
+    let [own, other] = [1, 2].map(|salt| {
+        let mut disk = fresh_disk();
+        let reader = disk.clone();
+        RevisionLog::create(&mut disk, reader, dir(), OPTS, salt).unwrap();
+
+        let mut workload = Workload::new(disk, Rng(8)).unwrap();
+        for _ in 0..300 {
+            workload.step().unwrap();
+        }
+        workload.checkpoint().unwrap();
+        workload.disk.snapshot_image()
+    });
+    assert!(SalvagedLog::scan(&own, &dir()).damage.is_empty());
+
+    let mut needed = 0;
+    for name in other.list(&dir()).unwrap() {
+        let file = dir().join(&name);
+
+        let mut without = own.snapshot_image();
+        execute_ops(&mut without, &[DiskOp::Remove { file: file.clone() }]).unwrap();
+        if !(name.ends_with(".seg") || name.ends_with(".live")) || open(&mut without).is_ok() {
+            continue;
+        }
+        needed += 1;
+
+        let mut mixed = own.snapshot_image();
+        let data = other.read_at(&file, 0, usize::MAX).unwrap();
+        execute_ops(&mut mixed, &[DiskOp::Write { file, offset: 0, data }]).unwrap();
+
+        assert!(!SalvagedLog::scan(&mixed, &dir()).damage.is_empty(), "{name} is salvaged");
+        assert!(open(&mut mixed).is_err(), "{name} is opened");
+    }
+    assert!(needed > 4, "only {needed} files were tried");
 }
 
 #[test]
