@@ -2,6 +2,7 @@
 
 use norn_storage::snap_file::SnapName;
 use norn_storage::{DiskError, DiskRead, FileName, identity, placeholder, revlog};
+use norn_words::TEMPORARY_INFIX;
 
 use crate::config::Config;
 use crate::config::layout::{
@@ -35,8 +36,8 @@ pub(super) fn check_access(disk: &impl DiskRead, config: &Config) -> Result<(), 
 }
 
 /// Finds a file that looks like data but that startup would ignore: a backup copied into the
-/// directory that older versions had in place of `snap/db`, or a member directory at the wrong
-/// depth.
+/// directory that older versions had in place of `snap/db`, a member directory at the wrong
+/// depth, or what a restore had written when it was killed.
 pub(super) fn find_misplaced(
     disk: &impl DiskRead,
     config: &Config,
@@ -53,8 +54,13 @@ pub(super) fn find_misplaced(
 
     let root = FileName::new("");
     let member = config.rev_dir.parent();
-    let candidates =
-        [root.clone(), member.join(member.base()), FileName::new(format!("{member}.new"))];
+    let unfinished = format!("{member}{TEMPORARY_INFIX}");
+    if let Some(name) = disk.list(&root)?.iter().find(|name| name.starts_with(&unfinished)) {
+        return Ok(Some(root.join(name)));
+    }
+
+    // Earlier releases restored into `member.new`.
+    let candidates = [root, member.join(member.base()), FileName::new(format!("{member}.new"))];
     for dir in candidates.iter().filter(|dir| **dir != member) {
         for name in ["rev/checkpoint", "snap/db"] {
             let file = dir.join(name);
@@ -113,11 +119,13 @@ pub(super) fn was_imported(disk: &impl DiskRead, config: &Config) -> Result<bool
 
 /// Whether a file in the snapshot directory is a temporary file of Norn or etcd.
 pub(super) fn is_temporary(name: &str) -> bool {
-    const OWN_PREFIXES: [&str; 5] =
-        [EXPORT_PREFIX, "tmp-received-", "partial-received-", "tmp-placeholder", "db.tmp.norn-"];
+    const OWN_PREFIXES: [&str; 4] =
+        [EXPORT_PREFIX, "tmp-received-", "partial-received-", "tmp-placeholder"];
 
     let is_etcds = name.strip_prefix("tmp").is_some_and(|rest| rest.parse::<u64>().is_ok());
-    is_etcds || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    let is_of_tool = name.strip_prefix("db").is_some_and(|rest| rest.starts_with(TEMPORARY_INFIX));
+
+    is_etcds || is_of_tool || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Lists entries that neither Norn nor etcd wrote. Startup logs them and leaves them alone.

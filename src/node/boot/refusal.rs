@@ -21,6 +21,12 @@ pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
         BootRefusal::NoWal { evidence } => format!(
             "{evidence} exists, but there is no write-ahead log in {wal}. {check}. If the log is lost: {REMEDY}"
         ),
+        BootRefusal::Misplaced(file) if file.as_str().contains(norn_words::TEMPORARY_INFIX) => {
+            format!(
+                "{file} is an unfinished restore. Repeat the nornutl command that was interrupted, which removes it. To start \
+             without that data, move it out of the data directory"
+            )
+        }
         BootRefusal::Misplaced(file) => format!(
             "{file} looks like data, but startup ignores it at that path. If it is a backup, restore it into an empty directory \
              (nornutl recover). If it is part of a member, --data-dir must name the directory that contains member/. Otherwise \

@@ -16,13 +16,12 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 
+use norn_words::TEMPORARY_INFIX;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::os;
 
-/// Text between the name of the target and the random part. etcd removes `db.tmp*` at startup.
-const INFIX: &str = ".tmp.norn-";
 const RANDOM_CHARS: usize = 6;
 /// Attempts to remove a directory in which the command may still be creating files.
 const REMOVAL_ATTEMPTS: usize = 10;
@@ -229,7 +228,7 @@ fn create_dir(path: &Path) -> io::Result<File> {
 
 fn prefix(target: &Path) -> OsString {
     let mut prefix = target.file_name().unwrap_or_default().to_owned();
-    prefix.push(INFIX);
+    prefix.push(TEMPORARY_INFIX);
     prefix
 }
 

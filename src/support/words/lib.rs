@@ -16,6 +16,10 @@ pub use primitives::{
     VARINT_BYTES_MAX, VarintError, mix64, put_varint, read_varint, splitmix64, varint_len,
 };
 
+/// Stands between the name of a tool's output and the random part of its temporary name. A start
+/// recognizes an unfinished restore by it, and etcd removes `db.tmp*`.
+pub const TEMPORARY_INFIX: &str = ".tmp.norn-";
+
 /// The bytes are not the encoding of the expected type.
 pub type DecodeError = postcard::Error;
 
