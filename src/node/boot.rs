@@ -53,6 +53,7 @@ use crate::peers::outbox::Outbox;
 use crate::reads::ReadQueue;
 use crate::reconfiguration::Membership;
 use crate::snapshot::Snapshots;
+use crate::snapshot::continuity::Continuity;
 use crate::snapshot::import::execute_ops;
 use crate::snapshot::received::ReceivedDatabases;
 use crate::snapshot::validation::DatabaseSummary;
@@ -322,8 +323,16 @@ fn resume<D: Disk, R: Reader>(
             (files.open(store)?, restored)
         }
         (old, database) => {
+            let contradiction = match (&old, &database) {
+                (Some((old, _)), Some(file)) if source == StateSource::Received => {
+                    Continuity::of_file(old.log(), reader, config, file)?.contradiction(old.log())
+                }
+                _ => None,
+            };
             drop(old);
-            files.set_aside(&states.store, source)?;
+
+            let contradicted = contradiction.map(Found::Damaged);
+            files.set_aside(contradicted.as_ref().unwrap_or(&states.store), source)?;
             match database {
                 Some(file) => files.import(&file, &recorded)?,
                 None => files.create()?,

@@ -4,8 +4,10 @@
 //! A snapshot is a single file in etcd's format. Only a large snapshot for another Norn member is
 //! sent as the segments of a revision log.
 
+pub(crate) mod continuity;
 pub(crate) mod export;
 mod export_pauses;
+pub(crate) mod history;
 pub(crate) mod import;
 pub(crate) mod received;
 pub(crate) mod replace;

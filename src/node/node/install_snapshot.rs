@@ -40,8 +40,7 @@ impl<R: Reader> Node<R> {
     ) -> Result<(), BootError> {
         let Node { turn, log, state, snapshots, tasks, membership, .. } = self;
 
-        let reader = state.backend.reader();
-        let (revisions, new) = snapshots.install(turn, disk, reader, &install)?;
+        let (revisions, new) = snapshots.install(turn, disk, &state.backend, &install)?;
         tasks.on_state_replaced(&revisions, new.scanned_bytes);
 
         log.work.has_applied = false;

@@ -14,20 +14,23 @@
 //! After a crash before the end, the next start builds the state again from what was received.
 //!
 //! If the disk has no space for both states, the old one is removed first, and the member is
-//! blocked until the new one is ready.
+//! blocked until the new one is ready. A state that the snapshot contradicts is never removed, but
+//! moved to quarantine.
 
 use norn_knobs::sometimes;
 use norn_mvcc::Revision;
 use norn_storage::revlog::{
     AppendId, CheckpointTicket, RevisionLog, RevisionRecord, Table, TableRecord,
 };
-use norn_storage::{Disk, DiskOp, DiskRead, FileName};
+use norn_storage::{Disk, DiskOp, DiskRead, FileName, quarantine};
 
+use crate::backend::Backend;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
 use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::Snapshots;
+use crate::snapshot::continuity::Continuity;
 use crate::snapshot::import::{Import, execute_ops, import};
 use crate::snapshot::segments::ReceivedSegments;
 use crate::state::restored::{KeyLoader, RestoredState};
@@ -42,6 +45,7 @@ const PAUSE_DIVISOR: u64 = 5;
 pub(crate) struct Replacement<R> {
     source: Source<R>,
     keys: KeyLoader,
+    continuity: Continuity,
     /// The write in flight.
     writing: PendingWrite,
     pace: Pacer,
@@ -76,6 +80,7 @@ impl<R: Reader> Replacement<R> {
     /// the creation of an empty log. The notes describe corrections of the members.
     fn begin(
         reader: &R,
+        continuity: Continuity,
         config: &Config,
         install: &PendingInstall,
         ops: &mut Vec<DiskOp>,
@@ -88,7 +93,8 @@ impl<R: Reader> Replacement<R> {
         let pace = Pacer::default();
         if let Some(segments) = ReceivedSegments::open(reader, config, &install.file)? {
             let source = Source::Segments(segments);
-            let replacement = Replacement { source, keys, writing: PendingWrite::Other, pace };
+            let replacement =
+                Replacement { source, keys, continuity, writing: PendingWrite::Other, pace };
             return Ok((replacement, Vec::new()));
         }
 
@@ -104,7 +110,7 @@ impl<R: Reader> Replacement<R> {
 
         let source = Source::Database(import);
         let writing = PendingWrite::Checkpoint(ticket);
-        Ok((Replacement { source, keys, writing, pace }, notes))
+        Ok((Replacement { source, keys, continuity, writing, pace }, notes))
     }
 
     /// Runs the next step, and emits its writes, if any. Must not be called after the last step.
@@ -148,6 +154,7 @@ impl<R: Reader> Replacement<R> {
             self.keys.add_lease(lease)?;
         }
 
+        self.continuity.add(revisions);
         for record in revisions {
             let revision = Revision::new(record.main, record.sub);
             self.keys.add_revision(revision, record.tombstone, &record.value)?;
@@ -192,7 +199,12 @@ impl<R: Reader> Snapshots<R> {
     }
 
     /// Runs the next step of the replacement if it is due.
-    pub(crate) fn step_replacement(&mut self, turn: &mut Turn, work: &mut WriteQueues, reader: &R) {
+    pub(crate) fn step_replacement(
+        &mut self,
+        turn: &mut Turn,
+        work: &mut WriteQueues,
+        backend: &Backend<R>,
+    ) {
         if self.replacement_due(turn, work).is_none_or(|due| due > turn.now) {
             return;
         }
@@ -204,10 +216,12 @@ impl<R: Reader> Snapshots<R> {
                 new.step(turn.config.image_step_bytes, &mut ops)
             }
             None => {
-                Replacement::begin(reader, &turn.config, install, &mut ops).map(|(new, notes)| {
-                    self.replacement = Some(new);
-                    log_notes(turn, notes);
-                })
+                let continuity = Continuity::new(&backend.log);
+                Replacement::begin(backend.reader(), continuity, &turn.config, install, &mut ops)
+                    .map(|(new, notes)| {
+                        self.replacement = Some(new);
+                        log_notes(turn, notes);
+                    })
             }
         };
         match stepped {
@@ -246,12 +260,32 @@ impl<R: Reader> Snapshots<R> {
         &mut self,
         turn: &mut Turn,
         disk: &mut D,
-        reader: &R,
+        backend: &Backend<R>,
         install: &PendingInstall,
     ) -> Result<(RevisionLog<R>, RestoredState), BootError> {
+        let (store, reader) = (&backend.log, backend.reader());
+
+        let contradiction = match &self.replacement {
+            Some(new) => new.continuity.contradiction(store),
+            None => Continuity::of_file(store, reader, &turn.config, &install.file)?
+                .contradiction(store),
+        };
+        if let Some(reason) = &contradiction {
+            let dir = &turn.config.rev_dir;
+            let kept = quarantine::move_into(disk, &turn.config.quarantine_dir(), dir)?;
+
+            let fields = vec![
+                ("from", dir.to_string()),
+                ("to", kept.to_string()),
+                ("reason", reason.clone()),
+            ];
+            turn.warn("moved to quarantine", fields);
+        }
+
+        let has_store = contradiction.is_none();
         match self.replacement.take() {
-            Some(new) => swap_directories(&turn.config, disk, install, new),
-            None => replace_in_place(turn, disk, reader, install),
+            Some(new) => swap_directories(&turn.config, disk, install, new, has_store),
+            None => replace_in_place(turn, disk, reader, install, has_store),
         }
     }
 }
@@ -262,6 +296,7 @@ fn swap_directories<D: Disk, R: Reader>(
     disk: &mut D,
     install: &PendingInstall,
     new: Replacement<R>,
+    has_store: bool,
 ) -> Result<(RevisionLog<R>, RestoredState), BootError> {
     let Replacement { source, keys, .. } = new;
     let [imported, old] = config.next_and_old_dirs();
@@ -272,11 +307,12 @@ fn swap_directories<D: Disk, R: Reader>(
     check_index(&log, install)?;
 
     let dir = &config.rev_dir;
-    let ops = [
-        DiskOp::Rename { from: dir.clone(), to: old },
-        DiskOp::Rename { from: next, to: dir.clone() },
-        DiskOp::SyncDir { dir: dir.parent() },
-    ];
+    if has_store {
+        disk.execute(&DiskOp::Rename { from: dir.clone(), to: old })?;
+    }
+
+    let ops =
+        [DiskOp::Rename { from: next, to: dir.clone() }, DiskOp::SyncDir { dir: dir.parent() }];
     execute_ops(disk, &ops)?;
     log.set_dir(dir.clone());
     let state = RestoredState::from_keys(&log, keys)?;
@@ -289,9 +325,15 @@ fn replace_in_place<D: Disk, R: Reader>(
     disk: &mut D,
     reader: &R,
     install: &PendingInstall,
+    has_store: bool,
 ) -> Result<(RevisionLog<R>, RestoredState), BootError> {
     let config = &turn.config;
-    remove_store(disk, config)?;
+    if has_store {
+        remove_store(disk, config)?;
+    } else {
+        clear_leftovers(disk, config)?;
+    }
+
     let (log, notes) = import(disk, reader, config, &install.file, &install.recorded_membership())?;
     check_index(&log, install)?;
     let state = RestoredState::scan(&log, config)?;
