@@ -17,8 +17,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the check for the lifetime of the server.
 pub(crate) async fn monitor(core: Rc<Core>) {
-    let mut wal_read_errors = 0;
+    if disk::copies_on_write(&core.reader()).await {
+        core.enqueue(NodeInput::CopiesOnWrite);
+    }
 
+    let mut wal_read_errors = 0;
     let reason = loop {
         if let Some(bytes) = disk::free_bytes(&core.reader()).await {
             core.enqueue(NodeInput::FreeSpace { bytes });

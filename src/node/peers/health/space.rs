@@ -4,6 +4,9 @@
 //! stop a member at once: what the store cannot write stays in memory. The member is out of space
 //! when that memory is about to run out, or the space that is free or preallocated. The unwritten
 //! data counts against that space: no deletion frees anything before it is written.
+//!
+//! A file system that copies on write needs new space for every write, even to delete a file. There
+//! only the free space counts, and a whole WAL segment of it is kept in reserve.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +26,7 @@ pub(crate) struct SpaceMonitor {
     measurement: Option<Measurement>,
     is_out: bool,
     is_low: bool,
+    pub(crate) copies_on_write: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -51,7 +55,10 @@ impl SpaceMonitor {
             return;
         }
 
-        let usable = free.saturating_add(log.wal.preallocated_bytes());
+        let usable = match self.copies_on_write {
+            true => free.saturating_sub(turn.config.wal_segment_bytes),
+            false => free.saturating_add(log.wal.preallocated_bytes()),
+        };
         let usable = usable.saturating_sub(state.backend.unwritten_bytes() as u64);
         let store_bytes = state.backend.log.size_in_use();
         self.measurement = Some(Measurement { taken_at: turn.now, usable, store_bytes });
@@ -98,6 +105,7 @@ impl SpaceMonitor {
             // Act at three quarters of the limit: at the limit nothing is applied, not even the
             // alarm.
             unwritten >= turn.config.limits.unwritten_bytes / 4 * 3
+                || self.copies_on_write
                 || log.wal.preallocated_bytes() < reserve + unwritten as u64
                 || log.work.wal_waits_for_space()
         };

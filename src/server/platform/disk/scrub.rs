@@ -125,6 +125,19 @@ pub(crate) async fn free_wal_bytes(reader: &FileReader) -> Option<u64> {
     tokio::task::spawn_blocking(measure).await.ok()?
 }
 
+/// Whether the store's file system puts overwritten blocks in a new place.
+pub(crate) async fn copies_on_write(reader: &FileReader) -> bool {
+    /// The magic numbers of btrfs, ZFS and bcachefs on Linux.
+    const KINDS: [u32; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
+
+    let dir = reader.root.paths.data_dir.join("member");
+    let stat = tokio::task::spawn_blocking(move || rustix::fs::statfs(&dir)).await;
+
+    // The type of the field differs between platforms, and the numbers have 32 bits.
+    let is_such = |stat: rustix::fs::StatFs| KINDS.contains(&(i128::from(stat.f_type) as u32));
+    cfg!(target_os = "macos") || stat.is_ok_and(|stat| stat.is_ok_and(is_such))
+}
+
 fn free_bytes_at(dir: &Path) -> Option<u64> {
     let stat = rustix::fs::statvfs(dir).ok()?;
 

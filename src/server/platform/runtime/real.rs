@@ -63,7 +63,7 @@ pub mod disk {
         close_replaced, create_segment_dir, extend_checksum, remove_segments, sync_segment_dir,
     };
     pub(crate) use crate::platform::disk::scrub::{
-        PresenceCheck, free_bytes, free_wal_bytes, in_background, preserve, verify,
+        PresenceCheck, copies_on_write, free_bytes, free_wal_bytes, in_background, preserve, verify,
     };
     pub use crate::platform::disk::{FileDisk as Disk, FileReader as Reader};
     pub(crate) use norn_files::lock::misplaced_wal;

@@ -215,6 +215,12 @@ pub(crate) async fn free_bytes(reader: &Reader) -> Option<u64> {
     reader.free_bytes()
 }
 
+/// A simulated disk overwrites in place.
+#[allow(clippy::unused_async)]
+pub(crate) async fn copies_on_write(_: &Reader) -> bool {
+    false
+}
+
 /// A simulated host has one disk.
 #[allow(clippy::unused_async)]
 pub(crate) async fn free_wal_bytes(_: &Reader) -> Option<u64> {
