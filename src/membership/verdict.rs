@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use crate::instructions::shell_word;
 use crate::lineage::Successor;
-use crate::situation::Member;
+use crate::member::Member;
 
 /// What a member does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,8 +94,9 @@ impl fmt::Display for Hindrance {
             Hindrance::Unregistered(Member { id, peer_urls, .. }, listed) => write!(
                 f,
                 "the leader is registered as {}, but listed as {listed}. Correct \
-                 --initial-cluster, or run nornctl member update {id:x} --peer-urls={listed}",
+                 --initial-cluster, or run nornctl member update {id:x} --peer-urls={}",
                 peer_urls.join(","),
+                shell_word(&listed.join(",")),
                 listed = listed.join(",")
             ),
         }

@@ -11,6 +11,7 @@ use http::Uri;
 use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
 use norn_command::stdin;
 use norn_go as go;
+use norn_membership::{AUTOMATIC_REJOIN, flags_to_join, shell_word};
 use norn_proto::etcdserverpb as pb;
 use tokio::net::TcpStream;
 
@@ -111,10 +112,7 @@ pub(crate) async fn migrate(context: &Context) -> CommandResult {
         "Added {name} as member {new:x}. Start it now, with an empty data directory and these flags (nornd and etcd have the same):\n"
     );
     println!("{}\n", start_flags(&before, name, &urls));
-    println!(
-        "{} Its --initial-cluster must name these members.\n",
-        norn_membership::AUTOMATIC_REJOIN
-    );
+    println!("{} Its --initial-cluster must name these members.\n", AUTOMATIC_REJOIN);
 
     migration.wait_for_start(new).await.map_err(with_rollback_hint)?;
     println!("{name} runs. It is copying the data.");
@@ -130,8 +128,9 @@ pub(crate) async fn migrate(context: &Context) -> CommandResult {
     let switch_off = if is_stopped { "Leave it off" } else { "Switch it off" };
     println!("Removed {}. {switch_off}, and give clients the address of {name}.", old.name);
     println!(
-        "\nTo roll back, do the same in the other direction: nornctl migrate {name} {} ...",
-        old.name
+        "\nTo roll back, do the same in the other direction: nornctl migrate {} {} ...",
+        shell_word(name),
+        shell_word(&old.name)
     );
     if let Some(VersionRise { from, is_imminent: true }) = rise {
         println!("etcd {from} can join only while the cluster version is {from}.");
@@ -236,11 +235,8 @@ fn start_flags(members: &[MemberStatus], name: &str, urls: &[String]) -> String 
     let mut cluster: Vec<String> =
         members.iter().map(|peer| entry(&peer.member.name, &peer.member.peer_ur_ls)).collect();
     cluster.push(entry(name, urls));
-    format!(
-        "  --name={name} --initial-advertise-peer-urls={} \\\n  --initial-cluster={} \\\n  --initial-cluster-state=existing",
-        urls.join(","),
-        cluster.join(",")
-    )
+
+    flags_to_join(name, urls, &cluster)
 }
 
 /// Whether any address of this member accepts connections. The peer addresses come last, because a

@@ -33,7 +33,7 @@ pub enum MemberError {
     #[error(
         "{source}. To recover what is readable in a damaged directory, run: nornutl salvage {} \
          --output FILE",
-        data_dir.display()
+        norn_membership::shell_path(data_dir)
     )]
     Damaged { data_dir: PathBuf, source: Box<MemberError> },
     /// The node has stopped. It reports the reason as text.

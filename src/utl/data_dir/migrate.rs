@@ -45,7 +45,7 @@ pub(crate) enum MigrateError {
     #[error(
         "this is a Norn data directory, which needs no migration. To start etcd on it, export it: \
          nornutl export --data-dir {} --to DIR",
-        data_dir.display()
+        norn_membership::shell_path(data_dir)
     )]
     NornDataDir { data_dir: PathBuf },
     #[error(

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use norn_files::entries;
+use norn_membership::shell_word;
 
 use super::FileError;
 use crate::log;
@@ -77,7 +78,7 @@ pub(crate) fn log_ownership(place: &DataDirPaths) {
             _ => log::line(
                 "warn",
                 "the new files belong to root; if the server runs as another user, run this command before you start it",
-                &[("command", &format!("chown -R USER: {dir}"))],
+                &[("command", &format!("chown -R USER: {}", shell_word(&dir)))],
             ),
         }
     }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use norn_client::{Client, Code, Error, EtcdError, Member, method};
 use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_go as go;
-use norn_membership::{AUTOMATIC_REJOIN, Remedy};
+use norn_membership::{AUTOMATIC_REJOIN, Remedy, flags_to_join, shell_word};
 use norn_proto::etcdserverpb as pb;
 
 use self::plan::{Plan, ReplaceArgs, Replacement, label, same_urls};
@@ -124,11 +124,13 @@ async fn fetch_members(client: &Client, request: &ReplaceArgs) -> CommandResult<
 fn resume_command(request: &ReplaceArgs, replacement: &Replacement) -> String {
     // An ID, unlike a name, can never mean the replacement.
     let old = replacement.remove.as_ref().map(|old| format!("{:x}", old.id));
-    let mut line = format!("nornctl member replace {}", old.as_ref().unwrap_or(&request.target));
+    let target = shell_word(old.as_ref().unwrap_or(&request.target));
+
+    let mut line = format!("nornctl member replace {target}");
     if let Some(name) = &replacement.name {
-        line += &format!(" --name={name}");
+        line += &format!(" --name={}", shell_word(name));
     }
-    line += &format!(" --peer-urls={}", replacement.peer_urls.join(","));
+    line += &format!(" --peer-urls={}", shell_word(&replacement.peer_urls.join(",")));
     if request.learners_max != 1 {
         line += &format!(" --max-learners={}", request.learners_max);
     }
@@ -147,11 +149,8 @@ fn start_flags(members: &[Member], id: u64, replacement: &Replacement) -> String
         };
         member.peer_urls.iter().map(move |url| format!("{name}={url}"))
     });
-    format!(
-        "  --name={name} --initial-advertise-peer-urls={} \\\n  --initial-cluster={} \\\n  --initial-cluster-state=existing",
-        replacement.peer_urls.join(","),
-        entries.collect::<Vec<_>>().join(",")
-    )
+
+    flags_to_join(name, &replacement.peer_urls, &entries.collect::<Vec<_>>())
 }
 
 /// Why an attempt of a step did not succeed.
@@ -293,8 +292,9 @@ impl ReplacementSteps {
         }
         if let Some(name) = name.filter(|name| *name != learner.name) {
             return Err(StepError::Permanent(format!(
-                "the learner has started as {}, not as {name}: if it is the replacement, pass --name={0}",
-                learner.name
+                "the learner has started as {}, not as {name}: if it is the replacement, pass --name={}",
+                learner.name,
+                shell_word(&learner.name)
             )));
         }
 

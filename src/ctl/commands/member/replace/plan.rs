@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use norn_client::Member;
-use norn_membership::Remedy;
+use norn_membership::{Remedy, shell_word};
 
 /// Fewest hexadecimal digits of an argument that counts as the ID of a removed member rather than a
 /// name such as `c`. IDs are 64-bit hashes, of which one in a million is shorter.
@@ -92,7 +92,9 @@ impl fmt::Display for Refusal {
             Refusal::Learner { member, name, peer_urls } => write!(
                 f,
                 "member {member} is a learner. If an interrupted run has added it and it is to vote, add --name={name} \
-                 --peer-urls={peer_urls}. To replace a learner, use `nornctl member remove` and `nornctl member add --learner`"
+                 --peer-urls={peer_urls}. To replace a learner, use `nornctl member remove` and `nornctl member add --learner`",
+                name = shell_word(name),
+                peer_urls = shell_word(peer_urls)
             ),
             Refusal::OtherVoterDown { target, voter } => write!(
                 f,
