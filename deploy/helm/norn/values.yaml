@@ -20,8 +20,8 @@ allowScaleDown: false
 # Allows a change that the chart would refuse as unsafe, in one revision only: the last in `helm history`, plus one.
 skipChecksInRevision: 0
 
-# What the members do if all their volumes are empty. `auto` starts a new cluster, and `join` waits for a restore. The default is `auto`, and
-# `join` from the first `helm upgrade` that finds a ready member. A change restarts no pod.
+# What the members do if all their volumes are empty. `auto` starts a new cluster, and `join` waits for `nornctl init` or a restore. By default they
+# wait, and `helm install` runs `nornctl init` once, in a job. A change restarts no pod.
 initialClusterState: ""
 
 # Replaces `norn` in the derived name and in the label app.kubernetes.io/name. It cannot change.

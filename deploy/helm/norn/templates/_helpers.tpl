@@ -260,3 +260,24 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 {{- end }}
 {{- end }}
 {{- end -}}
+
+{{- define "norn.initSelector" -}}
+{{ include "norn.selector" . }}
+app.kubernetes.io/component: init
+{{- include "norn.clusterSelector" . }}
+{{- end -}}
+
+{{/*
+The name of the job that creates the cluster, if this rendering has one. A tool that does not read the cluster takes every rendering for an installation,
+and so gets none. An upgrade repeats a job that still waits, because it may correct the image.
+*/}}
+{{- define "norn.initJob" -}}
+{{- if and (not .Values.initialClusterState) (include "norn.isPersistent" .) (include "norn.readsCluster" .) }}
+{{- $name := include "norn.name" . }}
+{{- $last := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-membership" $name) | dig "data" "initJob" "" }}
+{{- $job := and $last (lookup "batch/v1" "Job" .Release.Namespace $last) }}
+{{- if or .Release.IsInstall (and $job (not (dig "status" "conditions" list $job))) -}}
+{{ $name }}-init-{{ .Release.Revision }}
+{{- end }}
+{{- end }}
+{{- end -}}

@@ -16,6 +16,9 @@ spec:
       from:
         - podSelector: {{ $members }}
         - podSelector: {{ $backup }}
+        {{- if include "norn.initJob" . }}
+        - podSelector: {{ dict "matchLabels" (include "norn.initSelector" . | fromYaml) | toJson }}
+        {{- end }}
         {{- toYaml .Values.networkPolicy.clients | nindent 8 }}
     - ports: [{port: 2381}]
       from: {{ toJson .Values.networkPolicy.metrics }}
