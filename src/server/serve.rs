@@ -24,6 +24,7 @@ use self::listeners::Listeners;
 use self::owner::EmbedderLink;
 use self::shutdown::ShutdownTrigger;
 use self::startup::{OpenedMember, Opening};
+use self::unusable::FailedStart;
 use self::waiting::Waiting;
 use crate::config::MemberConfig;
 use crate::log::{Level, Log};
@@ -65,13 +66,15 @@ struct ProcessState {
     has_restarted: bool,
     /// Whether a peer has told this process that its member was removed.
     is_removed: bool,
+    /// The last start, if it has failed, and the member has stayed up.
+    failed_start: Option<FailedStart>,
     /// Kept so that a signal that arrives between two runs is not lost.
     signals: Option<ShutdownSignals>,
 }
 
 /// Runs the server on the current thread until it ends. It starts again within this process to
-/// repair a damaged store, to repeat a bootstrap that has become invalid, or to stay idle after
-/// the removal of a member in auto mode.
+/// repair a damaged store, or to repeat a bootstrap that has become invalid. With `auto` or `join`,
+/// it also stays up after its removal, and if its files are unusable.
 pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
     let log = Rc::new(log);
     let mut process = ProcessState::default();
@@ -79,6 +82,7 @@ pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
         // Each run has its own runtime. Dropping it drops all tasks, listeners and files.
         let run = run_once(Rc::new(config.clone()), Rc::clone(&log), None, &mut process);
         let outcome = runtime::block_on(run).map_err(ServeError::Runtime).flatten();
+        let previous = process.failed_start.take();
 
         match outcome {
             Ok(RunOutcome::Exit(exit)) => return exit,
@@ -102,6 +106,10 @@ pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
                 process.has_restarted = true;
                 // The cluster may have gained members since the flag took effect.
                 config.force_new_cluster = false;
+            }
+            Err(ServeError::Unusable { error, advice }) if config.auto_mode().is_some() => {
+                log.error("cannot start; waiting", &[("error", (&advice.to_string()).into())]);
+                process.failed_start = Some(FailedStart::after(previous.as_ref(), error));
             }
             Err(error) => return fatal(&log, &error),
         }
@@ -209,6 +217,7 @@ async fn run_once(
         disk_metrics: Arc::clone(&process.disk_metrics),
         started,
         is_removed: process.is_removed,
+        failed: process.failed_start.as_ref(),
     };
     let nonces = dialer.nonces.clone();
     let waiting = Waiting {

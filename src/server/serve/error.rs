@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use norn_flight::RecordError;
+use norn_membership::{Advice, shell_path};
 use norn_storage::{ACCESS_REMEDY, DiskError};
 
 use crate::config::DroppedProtection;
@@ -34,8 +35,10 @@ pub(super) enum ServeError {
     Listen(#[from] ListenError),
     #[error(
         "there is no write-ahead log in --wal-dir {wal_dir}, but one in {found}. Correct or drop \
-         the flag, or move the log while the member is stopped: mkdir -p {wal_dir} && mv \
-         {found}/*.wal {wal_dir}/"
+         the flag, or move the log while the member is stopped: mkdir -p {to} && mv {from}/*.wal \
+         {to}/",
+        from = shell_path(.found),
+        to = shell_path(.wal_dir)
     )]
     MisplacedWal { wal_dir: PathBuf, found: PathBuf },
     #[error("{0}. {ACCESS_REMEDY}")]
@@ -47,8 +50,8 @@ pub(super) enum ServeError {
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
     /// An error about unusable files, with the advice that fits what the peers report.
-    #[error("{0}")]
-    Unusable(String),
+    #[error("{advice}")]
+    Unusable { error: String, advice: Box<Advice> },
     #[error("--flight-recorder: {0}")]
     FlightRecorder(#[from] RecordError),
     #[error(transparent)]

@@ -181,6 +181,7 @@ pub(super) async fn outcome_for_phase(
 ) -> Option<RunOutcome> {
     let log = &core.log;
     let damage = core.with_node(|node| node.store_damage()).map(|damage| damage.to_string());
+    let stays_up = config.auto_mode().is_some() && owner.is_none();
 
     match phase {
         Phase::Removed => {
@@ -199,6 +200,11 @@ pub(super) async fn outcome_for_phase(
             log.error("this member is superseded; starting over", &[("error", reason.into())]);
             Some(RunOutcome::StartOver)
         }
+        // The next start finds that in the lineage too.
+        Phase::Failed(reason) if reason.contains(DIVERGED) && stays_up => {
+            log.error("this member's history differs; starting over", &[("error", reason.into())]);
+            Some(RunOutcome::StartOver)
+        }
         Phase::Failed(_) if core.repairs.starts_over.get() => {
             let text = "the other members lost their data before there was a leader; starting over with a new member ID";
             log.warn(text, &[]);
@@ -213,7 +219,8 @@ pub(super) async fn outcome_for_phase(
             Some(RunOutcome::Restart)
         }
         Phase::Failed(reason) => {
-            let explained = unusable::explain(reason, config, &core.transport.dialer).await;
+            let advice = unusable::advise_on(reason, config, &core.transport.dialer).await;
+            let explained = advice.map(|advice| advice.to_string());
             let reason = explained.as_ref().unwrap_or(reason);
 
             log.line(Level::Fatal, None, "server stopped", &[("error", reason.into())]);

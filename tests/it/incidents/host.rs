@@ -132,6 +132,23 @@ impl Host {
         })
     }
 
+    /// Starts a member whose files are unusable, and returns what it says. With `auto` and `join`,
+    /// it must stay up.
+    #[track_caller]
+    pub(crate) fn start_unusable(&mut self, text: &str) -> String {
+        if self.settings.get("initial-cluster-state").is_some_and(|state| state == "new") {
+            return self.start_until_refused_with(text);
+        }
+
+        self.launch();
+        self.wait_for_advice_text(text)
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_for_advice_text(&self, text: &str) -> String {
+        until(text, || Some(self.advice()?.to_string()).filter(|advice| advice.contains(text)))
+    }
+
     pub(crate) fn wait_for_fatal_error(&mut self) -> String {
         let line = self.server.wait_log("\"level\":\"fatal\"");
         assert!(!self.server.wait_exit(TIMEOUT).success());

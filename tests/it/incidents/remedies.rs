@@ -146,7 +146,7 @@ fn lost_wal(site: &mut Site) {
     site.writer.wait_for_writes();
     fs::remove_dir_all(site.hosts[2].data_dir().join("member/wal")).unwrap();
 
-    let error = site.hosts[2].start_until_refused_with("To replace this member");
+    let error = site.hosts[2].start_unusable("To replace this member");
     operator::replace(site, 2, &error);
 
     let kept = site.shell.sh(&format!("ls {}/member.old-*", site.hosts[2].data_dir().display()));
@@ -212,14 +212,14 @@ fn only_damaged_copy(site: &mut Site) {
 
     // With `new`, the lost members stay down, so the advice never gets beyond starting them.
     let output = if site.mode == Mode::New {
-        let error = site.hosts[0].start_until_refused_with("Keep this directory. Start n2 and n3");
+        let error = site.hosts[0].start_unusable("Keep this directory. Start n2 and n3");
         assert!(!error.contains("mv -T"), "{error}");
 
         let output = site.recover(0, "/var/lib/norn/data --data-dir /var/lib/norn/data");
         site.hosts[0].start();
         output
     } else {
-        let error = site.hosts[0].start_until_refused_with("recover what is readable");
+        let error = site.hosts[0].start_unusable("recover what is readable");
         operator::recover(site, 0, &error)
     };
 

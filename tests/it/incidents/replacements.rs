@@ -54,7 +54,7 @@ fn advice_covers_a_separate_wal_directory() {
     fs::write(site.hosts[2].data_dir().join("member/rev/checkpoint"), "damaged").unwrap();
     site.shell.sh(&format!("rm '{}/the wal'/*.wal", site.hosts[2].server.dir().display()));
 
-    let error = site.hosts[2].start_until_refused_with("To replace this member");
+    let error = site.hosts[2].start_unusable("To replace this member");
     operator::replace(&mut site, 2, &error);
     site.assert_whole();
 }

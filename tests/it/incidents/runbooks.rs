@@ -379,8 +379,7 @@ fn majority_is_rolled_back(site: &mut Site, runbook: &Runbook) {
     }
     site.run_until_accepted("nornctl put after/rollback value");
 
-    site.hosts[2].launch();
-    let error = site.hosts[2].wait_for_fatal_error();
+    let error = site.hosts[2].start_unusable("committed entries");
     assert!(
         error.contains(runbook.command("committed entries")) && !error.contains("mv -T"),
         "{error}"
