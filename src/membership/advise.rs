@@ -4,10 +4,11 @@
 
 use norn_knobs::sometimes;
 
+use crate::epoch::Epoch;
 use crate::instructions::{self, names};
 use crate::new_cluster::{Obstacle, find_obstacle};
 use crate::remedy::{Advice, Remedy};
-use crate::situation::{Activity, Data, Directory, Mode, QueryFailure, Server, Situation, Source};
+use crate::situation::{Activity, Data, Directory, Mode, QueryFailure, Server, Situation};
 use crate::succession::find_other_clusters;
 
 /// Decides what the operator of a member should do.
@@ -78,6 +79,13 @@ fn for_empty_member(situation: &Situation) -> Advice {
     if let Some(advice) = for_unknown_peers(situation, &finding) {
         return advice;
     }
+    if let Some(damaged) = peers.iter().find(|peer| peer.is_unusable()) {
+        let instruction = format!(
+            "Recover what is readable in its directory: {}",
+            instructions::recover(damaged)
+        );
+        return advice(Remedy::Salvage, damaged, finding, instruction);
+    }
     if situation.mode != Mode::Join {
         return Advice::wait(&own.name, finding);
     }
@@ -87,7 +95,7 @@ fn for_empty_member(situation: &Situation) -> Advice {
     let instruction = format!(
         "For a first start, run `nornctl init`. If the cluster has had data, check that the \
          volumes are mounted, and then restore a backup: {}",
-        instructions::restore(first, situation.suffix)
+        instructions::restore(first)
     );
     advice(Remedy::Restore, first, finding, instruction)
 }
@@ -133,7 +141,9 @@ fn without_leader(situation: &Situation, finding: String) -> Advice {
     let survivors: Vec<(&Server, &Data)> = situation.holders().filter(is_survivor).collect();
 
     // A member whose data went into a later cluster is no candidate.
-    let is_outdated = |data: &Data| survivors.iter().any(|(_, later)| descends_from(later, data));
+    let is_outdated = |data: &Data| {
+        survivors.iter().any(|(_, later)| later.cluster != data.cluster && is_ahead_of(later, data))
+    };
     let candidates: Vec<(&Server, &Data)> =
         survivors.iter().copied().filter(|(_, data)| !is_outdated(data)).collect();
 
@@ -176,12 +186,16 @@ fn without_leader(situation: &Situation, finding: String) -> Advice {
             .any(|(other, chosen)| other.index > chosen.index)
     );
 
-    let instruction = format!(
+    let mut instruction = format!(
         "Check that the volumes of the other members are mounted. If their data is lost, run \
          nornutl recover on {}, which has the newest log: {}",
         newest_server.name,
         instructions::recover(newest_server)
     );
+    if situation.peers.iter().any(Server::is_unusable) {
+        let damaged = names(situation.peers.iter().filter(|peer| peer.is_unusable()));
+        instruction += &format!(". So may the damaged files of {damaged}: add copies of them too");
+    }
     advice(Remedy::Recover, newest_server, finding, instruction)
 }
 
@@ -225,72 +239,33 @@ fn find_directory(server: &Server, finding: String) -> Advice {
     advice(Remedy::FindDirectory, server, finding, instruction)
 }
 
-/// Whether the cluster of `later` was made from a copy that was not behind `earlier`.
-fn descends_from(later: &Data, earlier: &Data) -> bool {
-    let source = later.source.as_ref().and_then(|source| source.ancestor_for(earlier));
-
-    later.cluster != earlier.cluster && source.is_some_and(|source| source.includes(earlier))
-}
-
-/// Whether the positions and records show no write of `own` that the available cluster of `other`
-/// lacks.
+/// Whether the records and positions show no write of `own` that the cluster of `other` lacks.
 fn is_ahead_of(other: &Data, own: &Data) -> bool {
-    if !own.is_used || descends_from(other, own) {
+    if !own.is_used {
         return true;
     }
 
-    // A cluster that has never served holds only what its source had.
-    if own.has_never_had_leader() {
-        return own.source.as_ref().is_some_and(|source| is_ahead_of_source(other, source));
+    let (own_epoch, other_epoch) = (own.epoch(), other.epoch());
+    let held = own_epoch.last_served();
+    let Some(fork) = held.fork(&other_epoch) else { return false };
+
+    match (fork.own.departure(), fork.other.departure()) {
+        (Some(_), _) => false,
+        (None, Some(start)) if own.has_never_had_leader() => start.includes(held),
+        (None, Some(start)) => own.is_included_in(start),
+        (None, None) if own.has_never_had_leader() => !has_forgotten(other, held),
+        (None, None) => true,
     }
-
-    other.cluster == own.cluster && !was_dropped_by_force(other, own)
 }
 
-/// `--force-new-cluster` keeps the cluster ID, and drops what the other members had beyond the log
-/// of the forced one, even if that log never knew them.
-fn was_dropped_by_force(other: &Data, own: &Data) -> bool {
-    let Some(force) = other.source.as_ref().and_then(|source| source.ancestor_for(own)) else {
-        return false;
-    };
-
-    // A member that has joined since has inherited the record.
-    let is_same_force =
-        |source: &Source| (source.member, source.position) == (force.member, force.position);
-    let has_joined_since = own.source.iter().flat_map(Source::ancestors).any(is_same_force);
-    let is_member = other.member_with_id(own.member).is_some();
-
-    !has_joined_since && !is_member && force.member != Some(own.member) && !force.includes(own)
-}
-
-/// Whether `other` has the IDs of the source, but lacks a part of its past. With the state `new`,
+/// Whether `other` has the IDs of an epoch, but lacks a part of its past. With the state `new`,
 /// members that have lost their disks start an empty cluster under their old IDs.
-fn has_forgotten(other: &Data, source: &Source) -> bool {
+fn has_forgotten(other: &Data, epoch: &Epoch) -> bool {
     let has_never_run = |id| other.member_with_id(id).is_some_and(|member| !member.has_run);
     let has_forgotten_member =
-        source.members.iter().any(|member| member.has_run && has_never_run(member.id));
-    let lacks_revisions = other.position.is_some() && other.revision < source.revision;
+        epoch.members.iter().any(|member| member.has_run && has_never_run(member.id));
 
-    source.describes(other) && (has_forgotten_member || lacks_revisions)
-}
-
-fn is_ahead_of_source(other: &Data, source: &Source) -> bool {
-    if has_forgotten(other, source) {
-        return false;
-    }
-
-    if let Some(copy) = source.copy() {
-        return is_ahead_of(other, &copy);
-    }
-
-    // A snapshot has no position, so it cannot be compared across a forced restart.
-    let ancestors = || other.source.iter().flat_map(Source::ancestors);
-    if ancestors().any(|ancestor| ancestor.cluster == Some(other.cluster)) {
-        return false;
-    }
-
-    let is_later_copy = |copy: &Source| copy.is_same_cluster(source) && !source.is_newer_than(copy);
-    source.describes(other) || ancestors().any(is_later_copy)
+    has_forgotten_member || (other.position.is_some() && other.revision < epoch.revision)
 }
 
 /// The advice for a member that cannot go on, while another cluster can. `None` if no cluster is
@@ -300,28 +275,33 @@ fn is_ahead_of_source(other: &Data, source: &Source) -> bool {
 /// a second bootstrap under the same IDs. So the positions only choose the remedy's code. The
 /// instruction always says what is given up, and leaves the proof to `nornutl recover`.
 fn beside_available_cluster(situation: &Situation, own: &Data, finding: &str) -> Option<Advice> {
-    // A member that was added by hand has no record of its cluster's history. So the record of
-    // every other member of that cluster is checked too.
-    let has_contrary_record = |other: &Data| other.source.is_some() && !is_ahead_of(other, own);
-    let is_ahead = |(_, other): &(&Server, &Data)| {
-        let mut same_cluster =
-            situation.available_peers().filter(|(_, data)| data.cluster == other.cluster);
-        is_ahead_of(other, own) && !same_cluster.any(|(_, data)| has_contrary_record(data))
-    };
+    let is_ahead =
+        |(_, other): &(&Server, &Data)| is_ahead_of(&situation.with_inherited_start(other), own);
 
     let (remedy, (host, other)) = match situation.available_peers().find(is_ahead) {
         Some(peer) => (Remedy::Replace, peer),
         None => (Remedy::ChooseCluster, situation.available_peers().next()?),
     };
 
-    if !own.has_never_had_leader() && !can_clients_resume(situation, own, other) {
+    let (own_epoch, other_epoch) = (own.epoch(), situation.with_inherited_start(other).epoch());
+    let fork = own_epoch.fork(&other_epoch);
+
+    // Only a recovery makes clients read the keys again. They must if they would wait for a
+    // revision that the other cluster has not reached, or if that has used theirs for other writes.
+    // An empty store is at revision 1.
+    let newest = situation.newest_in_cluster(other);
+    let is_behind = newest.position.is_some() && newest.revision < own.revision;
+    let repeats_revisions = fork.is_none() && own.revision > 1;
+
+    sometimes!("the available cluster is behind this member's revision", is_behind);
+    if !own.has_never_had_leader() && (is_behind || repeats_revisions) {
         return Some(choose_cluster(situation, finding.to_owned()));
     }
 
-    let source = other.source.as_ref().and_then(|source| source.ancestor_for(own));
-    let writes = match source.filter(|source| source.revision < own.revision) {
-        Some(source) if remedy == Remedy::ChooseCluster => {
-            format!("this member's writes after revision {}", source.revision)
+    let departed = fork.filter(|fork| fork.other.departure().is_some());
+    let writes = match departed.map(|fork| fork.revision()) {
+        Some(common) if remedy == Remedy::ChooseCluster && common < own.revision => {
+            format!("this member's writes after revision {common}")
         }
         _ => "any write that only this member has".to_owned(),
     };
@@ -333,23 +313,6 @@ fn beside_available_cluster(situation: &Situation, own: &Data, finding: &str) ->
         instructions::replace(situation, host, other)
     );
     Some(advice(remedy, &situation.own, finding.to_owned(), instruction))
-}
-
-/// Whether a client that has seen the revision of `own` can go on in the cluster of `other`. If
-/// not, only a recovery makes it read the keys again.
-fn can_clients_resume(situation: &Situation, own: &Data, other: &Data) -> bool {
-    // The client would wait for a revision that the other cluster has not reached.
-    let newest = situation.newest_in_cluster(other);
-    if newest.position.is_some() && newest.revision < own.revision {
-        sometimes!("the available cluster is behind this member's revision");
-        return false;
-    }
-
-    // A cluster that began empty has used the same revisions for other writes. An empty store is at
-    // revision 1.
-    let mut members = situation.available_peers().filter(|(_, data)| data.cluster == other.cluster);
-    let began_from_copy = members.any(|(_, data)| data.source.is_some());
-    other.cluster == own.cluster || began_from_copy || own.revision <= 1
 }
 
 /// The advice for two sides of which each may have writes. It is the same on all their members.
@@ -506,7 +469,7 @@ fn for_expired_cluster(situation: &Situation, own: &Data) -> Advice {
     );
 
     // Joining the old cluster, or starting more of it, would undo what the operator has asked for.
-    if own.source.as_ref().is_some_and(|source| source.is_earlier_on_purpose) {
+    if own.epoch_start.as_ref().is_some_and(|start| start.is_earlier_on_purpose) {
         let instruction = format!(
             "To go back in time, stop all members, repeat `nornutl recover` with its --to, and start \
              {} before the others",
@@ -532,7 +495,7 @@ fn for_unusable_member(situation: &Situation) -> Advice {
         let steps =
             format!("To replace this member, {}", instructions::replace(situation, host, data));
 
-        if available.is_some() || data.source.is_none() {
+        if available.is_some() || data.epoch_start.is_none() {
             return advice(Remedy::Replace, own, finding, steps);
         }
 
@@ -545,10 +508,12 @@ fn for_unusable_member(situation: &Situation) -> Advice {
 
     let finding = format!("no other member is known to have all the data ({states})");
     if let Some(mut advice) = for_unknown_peers(situation, &finding) {
-        advice.instruction = format!(
-            "Keep this directory. {}. Then start this member again, for the next step",
-            advice.instruction
-        );
+        advice.instruction = format!("Keep this directory. {}", advice.instruction);
+
+        // With `auto` and `join`, the member stays up, and its advice follows what happens.
+        if situation.mode == Mode::Manual {
+            advice.instruction += ". Then start this member again, for the next step";
+        }
         return advice;
     }
 

@@ -29,10 +29,7 @@ fn decide_with_data(situation: &Situation, own: &Data) -> Verdict {
         Activity::Running if situation.awaits_first_leader => {
             entry::decide_before_first_leader(situation, own)
         }
-        Activity::Running => {
-            let successor = find_successor(situation, situation.has_bootstrapped_alone);
-            successor.map_or(Verdict::Serve, Verdict::Stop)
-        }
+        Activity::Running => find_successor(situation).map_or(Verdict::Serve, Verdict::Stop),
         Activity::Unchecked | Activity::Confirming => decide_for_new_cluster(situation),
         Activity::Expired | Activity::Removed | Activity::Superseded => Verdict::Wait,
     }

@@ -3,7 +3,8 @@
 
 use norn_knobs::sometimes;
 
-use crate::situation::{Activity, Data, Directory, Member, Mode, Role, Server, Situation};
+use crate::member::{Member, Role};
+use crate::situation::{Activity, Data, Directory, Mode, Server, Situation};
 use crate::verdict::{Hindrance, Step, Verdict};
 
 /// The next step of the empty member with the generated ID `id`. `None` if it must wait for its

@@ -5,7 +5,8 @@
 
 use norn_knobs::sometimes;
 
-use crate::situation::{Data, FirstStart, Member, Server, Situation};
+use crate::member::Member;
+use crate::situation::{Data, FirstStart, Server, Situation};
 use crate::verdict::{Conflict, Verdict};
 
 /// The initial state of a store without keys, users and roles.

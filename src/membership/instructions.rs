@@ -1,6 +1,9 @@
 //! The steps of the remedies, as sentences with commands. No command deletes a file.
 
-use crate::situation::{Data, Member, Mode, Role, Server, Situation};
+use std::path::Path;
+
+use crate::member::{Member, Role};
+use crate::situation::{Data, Mode, Server, Situation};
 
 /// The flag that overrides every check of a new cluster.
 pub const OVERRIDE_FLAG: &str = "--skip-cluster-check";
@@ -26,6 +29,22 @@ pub fn shell_word(word: &str) -> String {
     }
 
     format!("'{}'", word.replace('\'', "'\\''"))
+}
+
+/// Like [`shell_word`], for a path.
+pub fn shell_path(path: &Path) -> String {
+    shell_word(&path.to_string_lossy())
+}
+
+/// The flags with which a server joins a cluster that has added it, in lines for a shell.
+pub fn flags_to_join(name: &str, urls: &[String], cluster: &[String]) -> String {
+    format!(
+        "  --name={} --initial-advertise-peer-urls={} \\\n  --initial-cluster={} \\\n  \
+         --initial-cluster-state=existing",
+        shell_word(name),
+        shell_word(&urls.join(",")),
+        shell_word(&cluster.join(","))
+    )
 }
 
 fn data_dir(server: &Server) -> &str {
@@ -118,23 +137,15 @@ pub(crate) fn recover(survivor: &Server) -> String {
     let name = &survivor.name;
     let dir = shell_word(data_dir(survivor));
     let mut command = format!("nornutl recover {dir}");
-    let mut flags = String::new();
 
-    // `recover` cannot exchange two directories at once.
-    if let Some(wal_dir) = &survivor.wal_dir {
+    // The command reads the WAL through the link.
+    if let Some(wal_dir) = survivor.wal_dir.as_deref().map(shell_word) {
         let link = shell_word(&format!("{}/member/wal", data_dir(survivor)));
-        let new_dir = shell_word(&format!("{}/recovered", data_dir(survivor)));
-        let new_wal = shell_word(&format!("{wal_dir}/recovered"));
-
-        command = format!(
-            "ln -sfT {} {link} && {command} --data-dir {new_dir} --wal-dir {new_wal}",
-            shell_word(wal_dir)
-        );
-        flags = format!(" with --data-dir={new_dir} --wal-dir={new_wal}");
+        command = format!("ln -sfT {wal_dir} {link} && {command} --wal-dir {wal_dir}");
     }
 
     // The command replaces a directory without a WAL only if it is told to.
-    if survivor.data().is_none() && survivor.wal_dir.is_none() {
+    if survivor.data().is_none() {
         command += &format!(" --data-dir {dir}");
     }
 
@@ -144,28 +155,24 @@ pub(crate) fn recover(survivor: &Server) -> String {
     }
 
     format!(
-        "stop {name}, run `{command}` on its host, and start it{flags}. If you have a continuous \
+        "stop {name}, run `{command}` on its host, and start it. If you have a continuous \
          backup or a snapshot, add it to the command, because it may be newer"
     )
 }
 
 /// How an empty server becomes a new cluster from a backup.
-pub(crate) fn restore(server: &Server, suffix: u64) -> String {
+pub(crate) fn restore(server: &Server) -> String {
     let name = &server.name;
     let dir = shell_word(data_dir(server));
     let mut command = format!("nornutl recover BACKUP --data-dir {dir}{}", identity_flags(server));
 
-    // The WAL directory of a new member must not exist yet.
-    let mut flags = String::new();
     if let Some(wal_dir) = &server.wal_dir {
-        let new_wal = shell_word(&format!("{wal_dir}/restored-{suffix}"));
-        command += &format!(" --wal-dir {new_wal}");
-        flags = format!(" with --wal-dir={new_wal}");
+        command += &format!(" --wal-dir {}", shell_word(wal_dir));
     }
 
     format!(
         "stop {name}, run `{command}` on its host with your continuous backup or snapshot as \
-         BACKUP, and start it{flags}"
+         BACKUP, and start it"
     )
 }
 

@@ -14,12 +14,11 @@
 mod advise;
 mod decide;
 mod entry;
+mod epoch;
 mod first_start;
-#[cfg(test)]
-mod generated_tests;
 mod instructions;
-mod kinship;
 mod lineage;
+mod member;
 mod new_cluster;
 mod remedy;
 mod revision;
@@ -31,15 +30,17 @@ mod verdict;
 
 pub use advise::advise;
 pub use decide::decide;
+pub use epoch::{Branch, Epoch, EpochStart, Fork};
 pub use first_start::EMPTY_INITIAL_STATE;
-pub use instructions::{AUTOMATIC_REJOIN, DIVERGED, OVERRIDE_FLAG, shell_word};
-pub use kinship::{Fork, is_related};
+pub use instructions::{
+    AUTOMATIC_REJOIN, DIVERGED, OVERRIDE_FLAG, flags_to_join, shell_path, shell_word,
+};
 pub use lineage::{Lineage, Successor};
+pub use member::{Member, Position, Role};
 pub use remedy::{Advice, Remedy};
 pub use revision::{FirstRevision, first_revision};
 pub use situation::{
-    Activity, Data, Directory, FirstStart, Member, MemberList, Mode, Offer, Position, QueryFailure,
-    Role, Server, Situation, Source,
+    Activity, Data, Directory, FirstStart, MemberList, Mode, Offer, QueryFailure, Server, Situation,
 };
-pub use succession::find_other_clusters;
+pub use succession::{find_other_clusters, is_claim_reported};
 pub use verdict::{Conflict, Hindrance, Step, Verdict};

@@ -1,11 +1,10 @@
 //! The file `member/lineage.json`: where a member's cluster comes from, and what has become of it.
 //!
-//! The file is optional. etcd and earlier releases neither write nor read it, and a member without
-//! it only knows less.
+//! The file is optional. etcd neither writes nor reads it, and a member without it only knows less.
 
 use serde::{Deserialize, Serialize};
 
-use crate::situation::Source;
+use crate::epoch::{Epoch, EpochStart};
 
 /// The cluster that has taken the place of a member's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -25,8 +24,9 @@ pub struct Successor {
 pub struct Lineage {
     /// The cluster that this record is about. It says nothing about any other.
     pub cluster: u64,
-    /// The cluster from which it was restored or recovered.
-    pub source: Option<Source>,
+    /// How its epoch began, unless it was bootstrapped.
+    #[serde(rename = "source")]
+    pub epoch_start: Option<EpochStart>,
     /// A hash of the restored state with which the log begins.
     pub initial_state: Option<u64>,
     /// Whether `--force-new-cluster` was carried out or became needless, and is still set.
@@ -42,6 +42,8 @@ pub struct Lineage {
     pub rejected: Option<u64>,
     /// Whether the cluster was recovered as a rehearsal, and so supersedes no other.
     pub is_rehearsal: bool,
+    /// Whether it was recovered to run beside its source, and so supersedes no other.
+    pub is_separate: bool,
     /// Whether the member has stopped, because its leader contradicts its committed entries.
     pub has_diverged: bool,
     /// Whether the member has the state `auto` or `join`. `None`: it does if its ID is a generated
@@ -53,6 +55,46 @@ impl Lineage {
     /// The record of a cluster about which nothing is known.
     pub fn new(cluster: u64) -> Lineage {
         Lineage { cluster, ..Lineage::default() }
+    }
+
+    /// The cluster's epoch, without what only its data shows.
+    pub fn epoch(&self) -> Epoch {
+        Epoch {
+            cluster: Some(self.cluster).filter(|cluster| *cluster != 0),
+            initial_state: self.initial_state,
+            start: self.epoch_start.clone().map(Box::new),
+            ..Epoch::default()
+        }
+    }
+
+    /// Whether the cluster was made to run beside its source.
+    pub fn is_copy(&self) -> bool {
+        self.is_rehearsal || self.is_separate
+    }
+
+    /// What a snapshot by this member records. The rest of the epoch is in the snapshot's data.
+    ///
+    /// etcd keeps the record in a cluster that `etcdutl` restores, to which it does not apply. The
+    /// member's ID reveals that, because a cluster remembers the IDs of all its members.
+    pub fn to_snapshot_record(&self, member: u64) -> Vec<u8> {
+        let epoch = Epoch { member: Some(member), ..self.epoch() };
+        serde_json::to_vec(&epoch).expect("plain data has a JSON form")
+    }
+
+    /// Reads the record of a snapshot. `has_had_member` says whether the snapshot's cluster has, or
+    /// has removed, a member. `None` if the record is about another cluster, or is malformed.
+    pub fn from_snapshot_record(
+        json: &[u8],
+        has_had_member: impl Fn(u64) -> bool,
+    ) -> Option<Lineage> {
+        let epoch: Epoch = serde_json::from_slice(json).ok()?;
+        epoch.member.filter(|member| has_had_member(*member))?;
+
+        Some(Lineage {
+            epoch_start: epoch.start.map(|start| *start),
+            initial_state: epoch.initial_state,
+            ..Lineage::new(epoch.cluster?)
+        })
     }
 
     /// # Errors

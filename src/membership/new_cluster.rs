@@ -1,8 +1,10 @@
 //! The check that a restored or recovered cluster must pass before it serves.
 
+use std::cmp::Ordering;
+
 use norn_knobs::sometimes;
 
-use crate::kinship;
+use crate::epoch::Epoch;
 use crate::situation::{Activity, Data, Directory, QueryFailure, Server, Situation};
 
 /// Why a new cluster must not serve yet.
@@ -78,8 +80,12 @@ fn has_newer_data(own: &Data, peer: &Server) -> bool {
         return false;
     }
 
-    if let Some(source) = own.source.as_ref().and_then(|source| source.ancestor_for(data)) {
-        return !source.includes(data);
+    let (own_epoch, peer_epoch) = (own.epoch(), data.epoch());
+    let fork = own_epoch.fork(&peer_epoch);
+
+    let from_peer_epoch = fork.as_ref().filter(|fork| fork.other.departure().is_none());
+    if let Some(start) = from_peer_epoch.and_then(|fork| fork.own.departure()) {
+        return !data.is_included_in(start);
     }
 
     // A restored log that has never had a leader holds nothing but its snapshot.
@@ -89,13 +95,13 @@ fn has_newer_data(own: &Data, peer: &Server) -> bool {
 
     // etcdutl leaves no record of what it has restored, so any data may be newer.
     // Otherwise an ancestor was recovered before, and the peer has what was written since.
-    own.source.is_none() || is_related(own, peer)
+    own.epoch_start.is_none() || fork.is_some()
 }
 
-/// Whether a peer belongs to the member's lineage. The address of an old member may have gone to an
-/// unrelated cluster.
+/// Whether a peer has an epoch in common with the member. The address of an old member may have
+/// gone to an unrelated cluster.
 fn is_related(own: &Data, peer: &Server) -> bool {
-    peer.data().is_some_and(|data| kinship::is_related(own, data))
+    peer.data().is_some_and(|data| own.epoch().fork(&data.epoch()).is_some())
 }
 
 /// Of several servers that each would start a cluster, the one with the newest copy goes first, and
@@ -106,11 +112,23 @@ fn is_related(own: &Data, peer: &Server) -> bool {
 fn goes_first(own_server: &Server, own: &Data, peer: &Server) -> bool {
     let Some(data) = peer.data() else { return false };
 
-    match (data.activity, &data.source, &own.source) {
+    match (data.activity, &data.epoch_start, &own.epoch_start) {
         (Activity::Confirming, ..) => true,
-        (Activity::Unchecked, Some(theirs), Some(ours)) if theirs.is_newer_than(ours) => true,
-        (Activity::Unchecked, Some(theirs), Some(ours)) if ours.is_newer_than(theirs) => false,
+        (Activity::Unchecked, Some(theirs), Some(ours)) => {
+            let by_url = own_server.peer_urls.cmp(&peer.peer_urls);
+            compare_copies(&theirs.source, &ours.source).then(by_url).is_gt()
+        }
         (Activity::Unchecked, ..) => peer.peer_urls < own_server.peer_urls,
         _ => false,
     }
+}
+
+/// The later copy is that of the later epoch, and within one epoch that with the later log.
+fn compare_copies(one: &Epoch, other: &Epoch) -> Ordering {
+    let by_epoch = one.fork(other).and_then(|fork| fork.order()).unwrap_or(Ordering::Equal);
+
+    by_epoch.then(match (one.position, other.position) {
+        (Some(one), Some(other)) => one.cmp(&other),
+        _ => one.revision.cmp(&other.revision),
+    })
 }

@@ -5,6 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::epoch::{Epoch, EpochStart};
+use crate::member::{Member, Position, Role};
+
 /// Peer URLs by name, as in `--initial-cluster`.
 pub type MemberList = BTreeMap<String, Vec<String>>;
 
@@ -17,63 +20,6 @@ pub enum Mode {
     Join,
     /// etcd's states `new` and `existing`, with which the operator changes the membership.
     Manual,
-}
-
-/// The last entry of a log. As in an election, a higher term outranks a longer log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
-pub struct Position {
-    /// The term of the entry.
-    pub term: u64,
-    /// The index of the entry.
-    pub index: u64,
-}
-
-impl Position {
-    /// The position of this entry.
-    pub fn new(term: u64, index: u64) -> Position {
-        Position { term, index }
-    }
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "term {}, index {}", self.term, self.index)
-    }
-}
-
-/// What a member is for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Role {
-    /// It counts towards the quorum.
-    #[default]
-    Voter,
-    /// A learner that has asked to join, and votes once it has caught up.
-    Joiner,
-    /// A learner that an operator has added, and that stays one.
-    Standby,
-}
-
-/// An entry of a cluster's membership.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-pub struct Member {
-    /// The member ID.
-    pub id: u64,
-    /// Empty if it was added, and has never started.
-    pub name: String,
-    /// The URLs at which the other members dial it.
-    pub peer_urls: Vec<String>,
-    /// Whether it votes.
-    pub role: Role,
-    /// Whether it has published its client URLs, which it does at its first start.
-    pub has_run: bool,
-}
-
-impl Member {
-    /// Whether it is registered with one of these peer URLs.
-    pub fn is_at(&self, urls: &[String]) -> bool {
-        self.peer_urls.iter().any(|url| urls.contains(url))
-    }
 }
 
 /// What a server does with the data that it has.
@@ -93,177 +39,6 @@ pub enum Activity {
     Removed,
     /// It has stopped, because another cluster or history has taken the place of its own.
     Superseded,
-}
-
-/// The cluster from which another was restored or recovered.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-pub struct Source {
-    /// Its ID. A snapshot has none.
-    pub cluster: Option<u64>,
-    /// The member whose data directory was used. `None` for a snapshot.
-    pub member: Option<u64>,
-    /// Its members, as that copy knew them.
-    pub members: Vec<Member>,
-    /// The end of that member's log. `None` for a snapshot, which may be assembled from a backup.
-    pub position: Option<Position>,
-    /// The revision of the copy, before it was raised.
-    pub revision: i64,
-    /// The revision at which the new cluster began. `None` if it was forced, or made by Norn 0.4.
-    #[serde(default)]
-    pub first_revision: Option<i64>,
-    /// Orders the clusters of a lineage: the [`first_revision`](crate::first_revision) of the time
-    /// at which the new cluster was made, whether or not it began there.
-    #[serde(default)]
-    pub epoch: Option<i64>,
-    /// Whether the new cluster is meant to be the only one, as after `nornutl recover`. A restore
-    /// may be a clone, and a rehearsal is one.
-    #[serde(default)]
-    pub is_recovery: bool,
-    /// Whether the operator has chosen an earlier time, and so has given up the source's later
-    /// writes.
-    #[serde(default)]
-    pub is_earlier_on_purpose: bool,
-    /// Whether the new cluster has taken over a peer URL of the source, and has found that the
-    /// source could not go on. Only then do the members of the source stop for it.
-    pub is_superseded: bool,
-    /// A hash of the restored state with which its log began, if that member knew one.
-    #[serde(default)]
-    pub initial_state: Option<u64>,
-    /// The source's own source, if it had one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub earlier: Option<Box<Source>>,
-}
-
-/// Number of sources that a cluster remembers. Every report has them, and the members of an older
-/// one are long gone.
-const ANCESTORS_MAX: usize = 4;
-
-impl Source {
-    /// Records the source's own source.
-    pub fn set_earlier(&mut self, earlier: Option<Source>) {
-        self.earlier = earlier.map(Box::new);
-
-        let mut last = self;
-        for _ in 1..ANCESTORS_MAX {
-            let Some(earlier) = &mut last.earlier else { return };
-            last = earlier;
-        }
-        last.earlier = None;
-    }
-
-    /// This source, and the earlier ones.
-    pub fn ancestors(&self) -> impl Iterator<Item = &Source> {
-        std::iter::successors(Some(self), |source| source.earlier.as_deref())
-    }
-
-    /// Whether a member of the source was registered with one of these URLs.
-    pub(crate) fn had_member_at(&self, urls: &[String]) -> bool {
-        self.members.iter().any(|member| member.is_at(urls))
-    }
-
-    /// Whether a new cluster at these URLs takes the place of this source: a member of the source,
-    /// or of an earlier one, was registered with one of them.
-    pub fn is_replaced_at(&self, urls: &[String]) -> bool {
-        self.ancestors().any(|ancestor| ancestor.had_member_at(urls))
-    }
-
-    /// Marks the ancestors whose place a new cluster at these URLs takes as superseded.
-    pub fn supersede_at(&mut self, urls: &[String]) {
-        self.is_superseded |= self.is_replaced_at(urls);
-
-        if let Some(earlier) = &mut self.earlier {
-            earlier.supersede_at(urls);
-        }
-    }
-
-    /// The ancestor at which the history left the cluster of `data`. `--force-new-cluster` keeps
-    /// the ID, so several may have it. The last one with that member has then dropped it.
-    pub(crate) fn ancestor_for(&self, data: &Data) -> Option<&Source> {
-        let of_cluster = || self.ancestors().filter(|source| source.describes(data));
-
-        of_cluster().find(|source| source.has_member(data.member)).or_else(|| of_cluster().next())
-    }
-
-    /// What the member held whose directory was used. `None` for a snapshot.
-    pub(crate) fn copy(&self) -> Option<Data> {
-        Some(Data {
-            cluster: self.cluster?,
-            member: self.member?,
-            is_used: true,
-            position: self.position,
-            revision: self.revision,
-            members: self.members.clone(),
-            initial_state: self.initial_state,
-            source: self.earlier.as_deref().cloned(),
-            ..Data::default()
-        })
-    }
-
-    /// Whether `data` belongs to the source.
-    pub(crate) fn describes(&self, data: &Data) -> bool {
-        match self.cluster {
-            Some(cluster) => cluster == data.cluster,
-            None => self.members.iter().any(|member| data.member_with_id(member.id).is_some()),
-        }
-    }
-
-    /// Whether the copy had everything that `data`, a member of the source, has.
-    pub(crate) fn includes(&self, data: &Data) -> bool {
-        let Some(held) = data.position else { return false };
-        if self.may_be_unrelated_to(data) {
-            return false;
-        }
-
-        // After a rollback, a later term may have fewer writes. A forced cluster has no first
-        // revision, and the revision of its copy lags behind its log.
-        if self.first_revision.is_some() && data.revision > self.revision {
-            return false;
-        }
-
-        match self.position {
-            Some(copied) => held <= copied,
-            // A member that does not run has not applied the end of its log. That matters only if
-            // the cluster of the snapshot had not removed it.
-            None => {
-                let is_current =
-                    data.activity == Activity::Running || !self.has_member(data.member);
-                is_current && data.revision.saturating_add(data.unapplied_writes) <= self.revision
-            }
-        }
-    }
-
-    pub(crate) fn has_member(&self, id: u64) -> bool {
-        self.members.iter().any(|member| member.id == id)
-    }
-
-    /// Whether `data` may only have the same IDs, because it was restored with the same token.
-    pub(crate) fn may_be_unrelated_to(&self, data: &Data) -> bool {
-        let has_other_state =
-            data.initial_state.is_some() && data.initial_state != self.initial_state;
-
-        // A snapshot has no initial state to compare. A restore that has left a record can be
-        // ordered by that.
-        let is_from_member = self.member.is_some();
-        has_other_state && (is_from_member || data.source.is_none())
-    }
-
-    /// Whether both are copies of one cluster.
-    pub(crate) fn is_same_cluster(&self, other: &Source) -> bool {
-        let is_shared = |member: &Member| other.members.iter().any(|other| other.id == member.id);
-
-        match (self.cluster, other.cluster) {
-            (Some(own), Some(other)) => own == other,
-            _ => self.members.iter().any(is_shared),
-        }
-    }
-
-    /// Whether this copy is more recent than another of the same cluster.
-    pub(crate) fn is_newer_than(&self, other: &Source) -> bool {
-        match (self.position, other.position) {
-            (Some(own), Some(other)) => own > other,
-            _ => self.revision > other.revision,
-        }
-    }
 }
 
 /// What an initialized data directory holds.
@@ -300,13 +75,54 @@ pub struct Data {
     pub has_removed_asker: bool,
     /// Whether it has ever removed a member.
     pub has_removed_members: bool,
-    /// A hash of the restored state with which the log began. Only initial members know it.
+    /// A hash of the restored state with which the log began, if it is known.
     pub initial_state: Option<u64>,
-    /// `None` if the cluster was bootstrapped, or its source is not on record.
-    pub source: Option<Source>,
+    /// `None` if the cluster was bootstrapped, or the member has no record.
+    pub epoch_start: Option<EpochStart>,
 }
 
 impl Data {
+    /// Its epoch, with the history before it.
+    pub fn epoch(&self) -> Epoch {
+        Epoch {
+            cluster: Some(self.cluster),
+            member: Some(self.member),
+            members: self.members.clone(),
+            position: self.position,
+            revision: self.revision,
+            initial_state: self.initial_state,
+            start: self.epoch_start.clone().map(Box::new),
+        }
+    }
+
+    /// Whether the epoch that began with `start` has everything that this member has of its source.
+    pub(crate) fn is_included_in(&self, start: &EpochStart) -> bool {
+        let source = &start.source;
+        if self.position.is_none() || self.may_only_repeat_ids_of(source) {
+            return false;
+        }
+
+        let mut held = self.epoch();
+        if source.position.is_some() {
+            return start.includes(&held);
+        }
+
+        // A member that does not run has not applied the end of its log. That matters only if the
+        // cluster of the snapshot had not removed it.
+        let is_current = self.activity == Activity::Running || !source.has_member(self.member);
+        held.revision = held.revision.saturating_add(self.unapplied_writes);
+
+        is_current && start.includes(&held)
+    }
+
+    /// Whether `etcdutl`, which records no epoch, may have restored this under the IDs of `epoch`.
+    pub(crate) fn may_only_repeat_ids_of(&self, epoch: &Epoch) -> bool {
+        let has_other_state =
+            self.initial_state.is_some() && self.initial_state != epoch.initial_state;
+
+        has_other_state && self.epoch_start.is_none()
+    }
+
     /// Whether `other` belongs to another cluster. Two clusters have the same ID if one was forced,
     /// or both were restored with the same token. They then differ in their members.
     pub(crate) fn is_foreign(&self, other: &Data) -> bool {
@@ -328,7 +144,7 @@ impl Data {
 
     /// Whether the log has nothing but the entries of a bootstrap or a restore.
     pub(crate) fn has_never_had_leader(&self) -> bool {
-        self.position.is_some_and(|position| position.term <= 1)
+        self.position.is_some_and(Position::is_before_first_leader)
     }
 
     pub(crate) fn member_with_id(&self, id: u64) -> Option<&Member> {
@@ -451,6 +267,10 @@ impl Server {
         }
     }
 
+    pub(crate) fn has_url_of(&self, urls: &[String]) -> bool {
+        self.peer_urls.iter().any(|url| urls.contains(url))
+    }
+
     /// The ID that it has reported. `None` if it has sent no report.
     pub(crate) fn member_id(&self) -> Option<u64> {
         match &self.directory {
@@ -468,6 +288,10 @@ impl Server {
 
     pub(crate) fn is_silent(&self) -> bool {
         matches!(self.directory, Directory::Unknown { .. })
+    }
+
+    pub(crate) fn is_unusable(&self) -> bool {
+        self.directory == Directory::Unusable
     }
 
     pub(crate) fn has_refused(&self) -> bool {
@@ -590,14 +414,15 @@ impl Situation {
         }
     }
 
-    /// Completes the data of a member that was added by hand, and so has no record of its cluster's
-    /// source, with the record of another member.
-    pub(crate) fn with_inherited_source(&self, data: &Data) -> Data {
-        let mut members = self.holders().filter(|(_, other)| !data.is_foreign(other));
-        let source =
-            data.source.clone().or_else(|| members.find_map(|(_, other)| other.source.clone()));
+    /// Completes the data of a member that has joined through a peer without a record, with the
+    /// record of another member.
+    pub(crate) fn with_inherited_start(&self, data: &Data) -> Data {
+        let members =
+            self.holders().map(|(_, other)| other).filter(|other| !data.is_foreign(other));
+        let epoch_start =
+            [data].into_iter().chain(members).find_map(|data| data.epoch_start.clone());
 
-        Data { source, ..data.clone() }
+        Data { epoch_start, ..data.clone() }
     }
 
     /// The servers with data, including the member itself.

@@ -1,58 +1,79 @@
-//! When a running member must stop for another cluster.
+//! What a running member does about another cluster.
 //!
-//! Stopping is the only reaction that can take a healthy cluster down. So it needs a proof that
-//! neither an unrelated cluster nor a rehearsal can give. Every other contact between two clusters
-//! is only reported.
+//! Stopping is the only reaction that can take a healthy cluster down, and an alert takes an
+//! operator's night. Neither may be caused by a copy for staging, by a restored backup, or by a
+//! stranger at an address that the cluster no longer uses.
+
+use std::cmp::Ordering;
 
 use norn_knobs::sometimes;
 
-use crate::kinship::{Kinship, kinship};
 use crate::lineage::Successor;
 use crate::situation::{Data, Server, Situation};
 
 /// Finds the cluster that has taken the place of the member's own.
-///
-/// `has_bootstrapped_alone`: the member has begun its cluster by itself, on an empty directory.
-pub(crate) fn find_successor(
-    situation: &Situation,
-    has_bootstrapped_alone: bool,
-) -> Option<Successor> {
-    let own = situation.with_inherited_source(situation.own.data()?);
+pub(crate) fn find_successor(situation: &Situation) -> Option<Successor> {
+    let own = situation.with_inherited_start(situation.own.data()?);
 
     let has_taken_over = |(peer, data): &(&Server, &Data)| {
         if data.cluster == own.cluster || situation.rejected == Some(data.cluster) {
             return false;
         }
 
+        // A successor that has lost its quorum may have acknowledged writes before.
+        let has_served = !data.has_never_had_leader() || situation.is_available(data);
+        let is_successor =
+            has_served && is_expected_at(situation, &own, &peer.peer_urls) && succeeds(data, &own);
+
         // While the member that is registered at this URL is connected, only DNS has gone astray.
         sometimes!(
             "a successor responds at the URL of a connected member",
-            peer.is_connected && kinship(&own, data) == Kinship::Successor
+            is_successor && peer.is_connected
         );
-        let is_successor = !peer.is_connected && kinship(&own, data) == Kinship::Successor;
-        is_successor || (has_bootstrapped_alone && was_member_of(&situation.own, &own, data))
+        (is_successor && !peer.is_connected) || was_member_of(situation, &own, data)
     };
-    let (peer, data) = situation.available_peers().find(has_taken_over)?;
+    let (peer, data) = situation.holders().find(has_taken_over)?;
 
-    let epoch = data.source.as_ref().and_then(|source| source.epoch);
     Some(Successor {
         cluster: data.cluster,
         peer_urls: peer.peer_urls.clone(),
-        revision: data.revision.max(epoch.unwrap_or(0)),
+        revision: data.epoch().highest_revision(),
     })
+}
+
+/// Whether the epoch of `other` is later than that of `own`, and has taken over.
+fn succeeds(other: &Data, own: &Data) -> bool {
+    let (own_epoch, other_epoch) = (own.epoch(), other.epoch());
+    let Some(fork) = own_epoch.before_force().fork(other_epoch.before_force()) else {
+        return false;
+    };
+
+    fork.order() == Some(Ordering::Less)
+        && fork.other.has_taken_over()
+        && !own.may_only_repeat_ids_of(fork.other.common)
+}
+
+/// Whether a member of the cluster belongs at these URLs: it is registered there, or is listed and
+/// has yet to join. Once a member was removed, the list may just be outdated.
+fn is_expected_at(situation: &Situation, own: &Data, urls: &[String]) -> bool {
+    let is_listed = |peer: &Server| peer.is_listed && peer.has_url_of(urls);
+    let is_awaited = !own.has_removed_members && situation.peers.iter().any(is_listed);
+
+    is_awaited || own.member_at(urls).is_some()
 }
 
 /// Whether a member that has always been alone ran in the cluster of `data` before. It has then
 /// lost its disk, and its `--initial-cluster` names no peer that could have told it.
-fn was_member_of(own_server: &Server, own: &Data, data: &Data) -> bool {
-    let has_always_been_alone = own.members.len() == 1 && !own.has_removed_members;
-    let predecessor = data.member_at(&own_server.peer_urls);
-    let was_here = predecessor.is_some_and(|old| old.has_run && old.name == own_server.name);
+fn was_member_of(situation: &Situation, own: &Data, data: &Data) -> bool {
+    let has_always_been_alone =
+        situation.has_bootstrapped_alone && own.members.len() == 1 && !own.has_removed_members;
+    let predecessor = data.member_at(&situation.own.peer_urls);
+    let was_here = predecessor.is_some_and(|old| old.has_run && old.name == situation.own.name);
 
     has_always_been_alone && data.has_leader && was_here
 }
 
-/// Finds the peers that serve another cluster than the member's own.
+/// Finds the peers that serve another cluster, and may have clients of the member's own.
 pub fn find_other_clusters(situation: &Situation) -> Vec<&Server> {
     let Some(own) = situation.own.data() else { return Vec::new() };
 
@@ -60,8 +81,33 @@ pub fn find_other_clusters(situation: &Situation) -> Vec<&Server> {
     // alike. Only their log IDs tell them apart.
     let is_other = |(_, data): &(&Server, &Data)| {
         let has_other_leader = data.has_leader && data.leader != own.leader;
-        kinship(own, data) != Kinship::Same || (situation.has_met_other_log && has_other_leader)
+        own.is_foreign(data) || (situation.has_met_other_log && has_other_leader)
+    };
+    let may_share_clients = |(peer, data): &(&Server, &Data)| {
+        is_expected_at(situation, own, &peer.peer_urls) || has_returned(data, own)
     };
 
-    situation.available_peers().filter(is_other).map(|(peer, _)| peer).collect()
+    let others = situation.available_peers().filter(is_other).filter(may_share_clients);
+    others.map(|(peer, _)| peer).collect()
+}
+
+/// Whether `other` is an epoch in which the data was served before that of `own`, or the same.
+fn has_returned(other: &Data, own: &Data) -> bool {
+    let (own_epoch, other_epoch) = (own.epoch(), other.epoch());
+    let fork = own_epoch.before_force().fork(other_epoch.before_force());
+
+    fork.is_some_and(|fork| fork.order() != Some(Ordering::Less) && fork.other.has_taken_over())
+}
+
+/// Whether the member reports a server that has dialled it, and has claimed to be of `cluster` and
+/// at `url`. Nothing proves such a claim, so it never stops a member.
+pub fn is_claim_reported(situation: &Situation, cluster: u64, url: Option<&String>) -> bool {
+    let Some(own) = situation.own.data() else { return false };
+
+    // A snapshot without a record does not name its cluster, which may therefore be any.
+    let is_in_history =
+        own.epoch().history().any(|epoch| epoch.cluster.is_none_or(|id| id == cluster));
+
+    is_in_history
+        || url.is_some_and(|url| is_expected_at(situation, own, std::slice::from_ref(url)))
 }

@@ -34,16 +34,10 @@ fn old(id: u64, index: u64) -> Data {
 
 /// The sole member of a cluster that was recovered from the directory of `from`.
 fn recovered(name: &str, from: &Data, activity: Activity) -> Data {
-    let source = Source {
-        cluster: Some(from.cluster),
-        member: Some(from.member),
-        members: from.members.clone(),
-        position: from.position,
-        revision: from.revision,
-        is_superseded: activity == Activity::Running,
-        initial_state: from.initial_state,
-        earlier: from.source.clone().map(Box::new),
-        ..Source::default()
+    let start = EpochStart {
+        source: from.epoch(),
+        takes_over: activity == Activity::Running,
+        ..EpochStart::default()
     };
 
     Data {
@@ -52,7 +46,7 @@ fn recovered(name: &str, from: &Data, activity: Activity) -> Data {
         activity,
         has_leader: activity == Activity::Running,
         members: vec![member(name, 10 + from.member)],
-        source: Some(source),
+        epoch_start: Some(start),
         revision: from.revision + 1000,
         position: Some(Position::new(if activity == Activity::Running { 2 } else { 1 }, 1)),
         ..old(0, 1)
@@ -266,33 +260,81 @@ fn only_a_recovery_in_a_members_place_supersedes_its_cluster() {
         let mut situation =
             situation(Mode::Join, [led(old(1, 9)), led(old(2, 9)), has(recovery())]);
         change(&mut situation);
-        find_successor(&situation, false).is_some()
+        find_successor(&situation).is_some()
     };
-    fn source(situation: &mut Situation) -> &mut Source {
+    fn peer(situation: &mut Situation) -> &mut Data {
         let Directory::Data(data) = &mut situation.peers[1].directory else { unreachable!() };
-        data.source.as_mut().unwrap()
+        data
+    }
+    fn start(situation: &mut Situation) -> &mut EpochStart {
+        peer(situation).epoch_start.as_mut().unwrap()
     }
 
     assert!(stops(|_| {}));
-    assert!(!stops(|situation| source(situation).is_superseded = false));
-    assert!(!stops(|situation| source(situation).cluster = Some(7)));
+    assert!(!stops(|situation| start(situation).takes_over = false));
+    assert!(!stops(|situation| start(situation).source.cluster = Some(7)));
     assert!(!stops(|situation| situation.peers[1].is_connected = true));
     assert!(!stops(|situation| situation.rejected = Some(NEW + 3)));
 
     // It makes no difference which copy was used.
-    assert!(stops(|situation| source(situation).member = Some(1)));
+    assert!(stops(|situation| start(situation).source.member = Some(1)));
     assert!(stops(|situation| {
-        let source = source(situation);
+        let source = &mut start(situation).source;
         (source.cluster, source.member, source.position) = (None, None, None);
     }));
+
+    // It need not have a quorum now, but must once have had one.
+    fn lose_quorum(situation: &mut Situation) {
+        peer(situation).has_leader = false;
+        peer(situation).members.extend([member("a", 11), member("b", 12)]);
+    }
+    assert!(stops(lose_quorum));
+    assert!(!stops(|situation| {
+        lose_quorum(situation);
+        peer(situation).position = Some(Position::new(1, 3));
+    }));
+}
+
+/// `c` was removed, but is still listed.
+#[test]
+fn copy_or_stranger_on_a_retired_host_is_neither_obeyed_nor_reported() {
+    let members = vec![member("a", 1), member("b", 2)];
+    let own = Data { members, has_removed_members: true, ..old(1, 9) };
+    let copy = recovered("c", &old(3, 7), Activity::Running);
+    let stranger = Data { epoch_start: None, ..copy.clone() };
+
+    for other in [copy, stranger] {
+        let cluster = other.cluster;
+        let situation = situation(Mode::Join, [led(own.clone()), silent(), has(other)]);
+
+        assert_eq!(decide(&situation), Verdict::Serve);
+        assert!(find_other_clusters(&situation).is_empty());
+
+        assert!(!is_claim_reported(&situation, cluster, urls("c").first()));
+        assert!(!is_claim_reported(&situation, cluster, None));
+        assert!(is_claim_reported(&situation, cluster, urls("b").first()));
+    }
+}
+
+#[test]
+fn damaged_members_lead_to_a_recovery() {
+    let damaged = || Directory::Unusable;
+
+    let text = assert_advice([has(old(1, 7)), damaged(), damaged()], Remedy::Recover, "a");
+    assert!(text.contains("the damaged files of b and c"), "{text}");
+
+    assert_advice([damaged(), damaged(), has(old(3, 7))], Remedy::Salvage, "c");
+    assert_advice([empty(), damaged(), empty()], Remedy::Salvage, "b");
+    assert_eq!(decide(&situation(Mode::Auto, [empty(), damaged(), empty()])), Verdict::Wait);
 }
 
 #[test]
 fn wiped_member_stops_only_for_a_leader_that_knows_it() {
     let alone = || led(Data { cluster: NEW, members: vec![member("a", 9)], ..old(9, 5) });
     let stops = |has_bootstrapped_alone, peer: Directory| {
-        let situation = situation(Mode::Auto, [alone(), peer, silent()]);
-        find_successor(&situation, has_bootstrapped_alone).is_some()
+        let mut situation = situation(Mode::Auto, [alone(), peer, silent()]);
+        situation.has_bootstrapped_alone = has_bootstrapped_alone;
+        find_successor(&situation).is_some()
     };
     let mut added_by_mistake = old(2, 7);
     added_by_mistake.members[0].has_run = false;
@@ -327,18 +369,37 @@ fn second_recovery_still_knows_the_first_cluster() {
     let once = recovered("b", &old(2, 7), Activity::Running);
     let twice = recovered("b", &once, Activity::Running);
     let returned = situation(Mode::Join, [has(old(1, 7)), has(twice), silent()]);
-    assert!(find_successor(&returned, false).is_some());
+    assert!(find_successor(&returned).is_some());
 }
 
 #[test]
-fn only_a_few_ancestors_are_kept() {
-    let mut source = Source::default();
-    for _ in 0..10 {
-        let earlier = std::mem::take(&mut source);
-        source.set_earlier(Some(earlier));
+fn history_is_bounded_and_keeps_its_newest_epochs() {
+    let mut epoch = Epoch::default();
+    for revision in 1..=100 {
+        let start = EpochStart::forced(epoch);
+        epoch = Epoch { revision, start: Some(Box::new(start)), ..Epoch::default() };
     }
 
-    assert_eq!(source.ancestors().count(), 4);
+    assert!(epoch.history().map(|epoch| epoch.revision).eq((69..=100).rev()));
+}
+
+#[test]
+fn record_of_release_0_5_is_read_and_written_unchanged() {
+    let first = r#"{"cluster":null,"member":null,"members":[],"position":null,"revision":4,
+        "first_revision":9,"epoch":9,"is_recovery":false,"is_earlier_on_purpose":true,
+        "is_superseded":false,"initial_state":null}"#;
+    let json = format!(
+        r#"{{"cluster":18446744073709551615,"member":2,"members":[],"revision":12,
+        "position":{{"term":2,"index":7}},"first_revision":50,"epoch":51,"is_recovery":true,
+        "is_earlier_on_purpose":false,"is_superseded":true,"initial_state":3,"earlier":{first}}}"#
+    );
+
+    let start: EpochStart = serde_json::from_str(&json).unwrap();
+    assert_eq!((start.time, start.takes_over), (Some(51), true));
+    assert_eq!(start.source.history().map(|epoch| epoch.revision).collect::<Vec<_>>(), [12, 4]);
+
+    let original: serde_json::Value = serde_json::from_str(&json).unwrap();
+    assert_eq!(serde_json::to_value(&start).unwrap(), original);
 }
 
 #[test]
@@ -389,7 +450,7 @@ fn recovery_that_has_given_up_is_repeated_only_if_nothing_newer_is_left() {
 #[test]
 fn return_to_an_earlier_time_is_repeated_instead_of_undone() {
     let mut expired = recovered("a", &old(1, 3), Activity::Expired);
-    expired.source.as_mut().unwrap().is_earlier_on_purpose = true;
+    expired.epoch_start.as_mut().unwrap().is_earlier_on_purpose = true;
 
     for running in [has(old(2, 7)), led(old(2, 7))] {
         let text = assert_advice([has(expired.clone()), running, silent()], Remedy::Recover, "a");
@@ -466,7 +527,8 @@ fn other_history_under_the_same_ids_needs_a_choice() {
 #[test]
 fn snapshot_does_not_serve_beside_unapplied_writes_that_it_lacks() {
     let mut own = recovered("a", &old(1, 7), Activity::Unchecked);
-    own.source = own.source.map(|source| Source { position: None, member: None, ..source });
+    let source = &mut own.epoch_start.as_mut().unwrap().source;
+    (source.member, source.position) = (None, None);
 
     for (unapplied_writes, verdict) in [(2, Verdict::Serve), (3, Verdict::GiveUp)] {
         let survivor = Data { unapplied_writes, ..old(2, 5) };
@@ -557,7 +619,7 @@ fn standby_of_a_replaced_cluster_stays_a_standby() {
 #[test]
 fn one_member_with_a_record_outranks_one_without() {
     let forced = forced("b", &old(2, 7));
-    let added_by_hand = Data { member: 5, source: None, ..forced.clone() };
+    let added_by_hand = Data { member: 5, epoch_start: None, ..forced.clone() };
     let returned = doing(Activity::Removed, old(1, 8));
 
     assert_advice([returned, has(forced), has(added_by_hand)], Remedy::ChooseCluster, "a");
@@ -590,7 +652,7 @@ fn cluster_that_was_restored_under_its_old_id_is_not_superseded() {
     let recovery = has(recovered("b", &old(2, 7), Activity::Running));
     let situation = situation(Mode::Manual, [has(restored), recovery, silent()]);
 
-    assert_eq!(find_successor(&situation, false), None);
+    assert_eq!(find_successor(&situation), None);
     assert_eq!(advise(&situation).remedy, Remedy::ChooseCluster);
 }
 

@@ -152,6 +152,10 @@ pub enum NodeInput {
     /// Whether a majority holds other data than this member. While it does, the member serves no
     /// client, but votes and stores entries. The verdict outlasts a restart.
     Contradicted(bool),
+    /// The file system copies on write, so the WAL's preallocated space is not reserved for it.
+    CopiesOnWrite,
+    /// The record of the cluster's epochs, which snapshots for clients have from now on.
+    SetHistory(Bytes),
     /// The duration of the previous turn, which the node cannot measure. With it, compactions and
     /// checkpoints take at most half of the thread while clients are active.
     TurnDuration {

@@ -156,6 +156,7 @@ impl<R: Reader> Node<R> {
             NodeInput::PeerAcceptsSegments { peer, accepts } => {
                 self.snapshots.exports.set_accepts_segments(NodeId(peer), accepts);
             }
+            NodeInput::SetHistory(record) => self.snapshots.exports.history = Some(record),
             NodeInput::StreamSnapshots => self.snapshots.exports.streams_to_members = true,
             NodeInput::ExportRead { file } => self.snapshots.exports.on_read(turn.now, &file),
             NodeInput::ExportDone { file } => {
@@ -182,6 +183,7 @@ impl<R: Reader> Node<R> {
                 self.health.space.on_free_space(turn, log, state, bytes);
             }
             NodeInput::Contradicted(is_contradicted) => self.set_contradicted(is_contradicted),
+            NodeInput::CopiesOnWrite => self.health.space.copies_on_write = true,
             NodeInput::FreeWalSpace { bytes } => self.tasks.reclaim.set_free_wal_space(bytes),
             NodeInput::TurnDuration { began, took_ms } => self.tasks.record_turn(began, took_ms),
             NodeInput::Join(request) => {
@@ -703,7 +705,7 @@ impl<R: Reader> Node<R> {
                 }
             }),
             ("install", |Node { turn, log, state, snapshots, .. }| {
-                snapshots.step_replacement(turn, &mut log.work, state.backend.reader());
+                snapshots.step_replacement(turn, &mut log.work, &state.backend);
             }),
             ("upkeep", |Node { turn, log, state, catch_up, health, snapshots, tasks, .. }| {
                 let disk = &mut health.disk;

@@ -57,12 +57,26 @@ pub(crate) async fn choose_start(
     }
 
     if !config.is_new_cluster {
-        return Ok(join(config, dialer).await?.into());
+        let entry = Entry::from(join(config, dialer).await?);
+        return Ok(with_inherited_lineage(entry, config, dialer).await);
     }
 
     check_initial_cluster(config).await?;
     first_start::check_before_bootstrap(config, dialer, own_urls(config)?).await?;
     Ok(new_cluster_start(config).into())
+}
+
+/// Asks the listed members for the record of the cluster that a member joins by hand.
+async fn with_inherited_lineage(entry: Entry, config: &MemberConfig, dialer: &Dialer) -> Entry {
+    let Start::Join { cluster_id, .. } = entry.start else { return entry };
+
+    let mut survey = survey::Survey::of_list(config, dialer);
+    survey.origin = Some(protocol::Origin::of_cluster(cluster_id));
+    survey.ends_with_leader = true;
+
+    // The sender ID 0 names no member.
+    let round = survey.query(protocol::Sender { id: 0, claims: false }).await;
+    entry.inheriting(cluster_id, &round)
 }
 
 fn new_cluster_start(config: &MemberConfig) -> Start {
@@ -139,7 +153,7 @@ fn joining_flags(config: &MemberConfig, members: &[Member]) -> String {
         };
         entries.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
     }
-    format!("--initial-cluster-state=existing --initial-cluster={}", entries.join(","))
+    format!("--initial-cluster-state=existing --initial-cluster={}", shell_word(&entries.join(",")))
 }
 
 /// Checks that a data directory belongs to this member.
@@ -284,8 +298,8 @@ fn join_hint(config: &MemberConfig, members: &[Member]) -> String {
     format!(
         "The cluster does not know this member: add it first (nornctl member add {} --peer-urls={}). The command prints the flags to start \
          it with",
-        config.name,
-        own.join(",")
+        shell_word(&config.name),
+        shell_word(&own.join(","))
     )
 }
 

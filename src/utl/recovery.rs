@@ -1,21 +1,24 @@
-//! `recover`: makes a new cluster from the copy of the data that loses the fewest writes.
+//! `recover`: makes a new cluster from the latest copy of the data.
 //!
 //! ```text
 //!   arguments ──> input ──> selection ──> plan ──> next_steps
 //!                   │           │
-//!        location, backup    history
+//!        location, backup    contents ──> history
 //! ```
 
 mod arguments;
 mod backup;
 mod candidate;
 mod command;
+mod contents;
 mod copies;
 mod error;
 mod history;
 mod identity;
 mod input;
 mod location;
+#[cfg(test)]
+mod model_tests;
 mod next_steps;
 mod plan;
 mod rehearsal;
@@ -24,7 +27,6 @@ mod report;
 mod selection;
 mod users;
 mod users_choice;
+mod wal_dir;
 
-pub use candidate::Candidate;
-pub use command::run;
-pub use error::RecoveryError;
+pub use command::{run, run_silently};

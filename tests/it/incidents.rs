@@ -1,6 +1,7 @@
 //! Incidents in a cluster with the production configuration, under writes. The tests do what the
 //! members and the manual tell an operator to do.
 
+mod epochs;
 mod host;
 mod init;
 mod lost_quorum;
@@ -13,4 +14,5 @@ mod runbooks;
 mod site;
 mod standby;
 mod two_clusters;
+mod unusable_files;
 mod writer;

@@ -4,7 +4,7 @@
 //! The model is Raft's rule for elections: a log that would lose one may lack committed entries.
 
 use norn_membership::{
-    Activity, Data, Directory, Member, Mode, Position, Remedy, Server, Situation, Source, Step,
+    Activity, Data, Directory, EpochStart, Member, Mode, Position, Remedy, Server, Situation, Step,
     Verdict, advise, decide,
 };
 
@@ -117,18 +117,15 @@ impl Disaster {
     fn check_new_cluster(&self, own: usize, copy: &Data, is_forced: bool) {
         let last = copy.position.expect("every survivor reports it");
 
-        let mut source =
-            Source { cluster: Some(copy.cluster), member: Some(copy.member), ..Source::default() };
-        source.members.clone_from(&copy.members);
-        source.position = copy.position;
-        source.revision = last.index.cast_signed();
-        source.first_revision = (!is_forced).then_some(i64::from(u32::MAX));
+        let mut start = EpochStart::forced(copy.epoch());
+        start.source.revision = last.index.cast_signed();
+        start.first_revision = (!is_forced).then_some(i64::from(u32::MAX));
 
         let mut new = copy.clone();
         new.cluster = if is_forced { CLUSTER } else { RECOVERED_CLUSTER };
         new.activity = Activity::Unchecked;
         new.members = vec![self.members[own].clone()];
-        new.source = Some(source);
+        new.epoch_start = Some(start);
 
         let mut situation = self.situation(own);
         situation.own.directory = Directory::Data(new);

@@ -13,6 +13,7 @@ pub(crate) mod stream;
 
 use std::collections::{BTreeSet, VecDeque};
 
+use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_raft::{Message, NodeId, RawNode};
 use norn_storage::revlog::TransferId;
@@ -78,6 +79,8 @@ pub(crate) struct Exports {
     pub(crate) streams_to_members: bool,
     /// The members that accept a snapshot as segments.
     segment_receivers: BTreeSet<NodeId>,
+    /// The record of the cluster's epochs. Members get it when they join, and not in a snapshot.
+    pub(crate) history: Option<Bytes>,
 }
 
 impl Exports {
@@ -379,7 +382,10 @@ impl Exports {
         let file = turn.config.snap_dir.join(&format!("{EXPORT_PREFIX}{}", self.files));
         let format = self.format(turn, state, &request);
 
-        match ExportJob::begin(turn, work, state, request, file, format) {
+        let is_for_client = matches!(request.recipient, Recipient::Client(_));
+        let history = self.history.as_ref().filter(|_| is_for_client);
+
+        match ExportJob::begin(turn, work, state, request, file, format, history) {
             Ok(job) => Some(job),
             Err(error) => {
                 turn.fail(&format!("export: {error}"));

@@ -30,7 +30,7 @@ pub(crate) const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluste
 pub(crate) type DialError = Box<dyn std::error::Error>;
 
 /// Makes connections to members.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Dialer {
     tls: PeerTlsConnector,
     links: Arc<LinkFaults>,
@@ -75,10 +75,12 @@ impl Dialer {
     /// of a DNS lookup does not count. A host that has accepted the connection may be busy, so its
     /// TLS handshake gets as long as a response.
     pub(crate) fn with_connect_timeout(&self, connect_timeout: Duration) -> Dialer {
-        let tls = self.tls.clone();
-        let links = Arc::clone(&self.links);
-        let nonces = self.nonces.clone();
-        Dialer { tls, links, nonces, local: self.local, connect_timeout: Some(connect_timeout) }
+        Dialer { connect_timeout: Some(connect_timeout), ..self.clone() }
+    }
+
+    /// Makes a dialer that names no cluster in its TLS handshakes.
+    pub(crate) fn without_cluster_claim(&self) -> Dialer {
+        Dialer { tls: self.tls.without_cluster_claim(), ..self.clone() }
     }
 
     /// Names this cluster in all later TLS handshakes.

@@ -28,7 +28,7 @@ impl MetricsProvider for Core {
             "Members whose data differed from this member's when they were last compared.",
             self.repairs.hash_mismatches.get() as f64,
         );
-        self.membership.status.write_metrics(self.transport.encounters.recent().len(), page);
+        self.membership.status.write_metrics(page);
 
         self.observers.certificates.write_metrics(page, &self.log);
     }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use norn_knobs::sometimes;
-use norn_membership::{Advice, Lineage, Source, Step, Verdict, advise, decide};
+use norn_membership::{Advice, Lineage, Step, Verdict, advise, decide};
 use norn_node::{
     JoinRefusal, Member, NodeInput, SERVER_VERSION, Start, generate_member_id,
     is_generated_member_id,
@@ -62,8 +62,25 @@ pub(crate) struct Entry {
     pub(crate) start: Start,
     /// The peers that the node must reach before its log contains them.
     pub(crate) remotes: Vec<Member>,
-    /// The cluster from which the cluster that the node joins was restored or recovered.
-    pub(crate) source: Option<Source>,
+    /// The record of the cluster that the node joins, if a member has one.
+    pub(crate) lineage: Option<Lineage>,
+}
+
+impl Entry {
+    /// Takes the record of the cluster `id` from one of its running members.
+    pub(crate) fn inheriting(self, id: u64, round: &Round) -> Entry {
+        let is_member = |report: &&Report| {
+            report.is_running() && report.cluster().is_some_and(|cluster| cluster.id == id)
+        };
+        let members = || round.values().flatten().filter(is_member).map(|report| &report.details);
+
+        let lineage = Lineage {
+            epoch_start: members().find_map(|details| details.epoch_start.clone()),
+            initial_state: members().find_map(|details| details.initial_state),
+            ..Lineage::new(id)
+        };
+        Entry { lineage: Some(lineage).filter(|lineage| *lineage != Lineage::new(id)), ..self }
+    }
 }
 
 impl From<Start> for Entry {
@@ -73,7 +90,7 @@ impl From<Start> for Entry {
             Start::Join { members, .. } => members.clone(),
         };
 
-        Entry { start, remotes, source: None }
+        Entry { start, remotes, lineage: None }
     }
 }
 
@@ -342,13 +359,8 @@ impl Applicant {
         let cluster = round[peer].as_ref().ok().and_then(Report::cluster);
         let cluster = cluster.expect("the peer has reported the cluster to join").clone();
 
-        let is_member = |report: &&Report| {
-            report.is_running() && report.cluster().is_some_and(|other| other.id == cluster.id)
-        };
-        let source = round.values().flatten().filter(is_member).find_map(Report::source).cloned();
-
         let start = Start::Join { cluster_id: cluster.id, member_id: id, members: cluster.members };
-        Entry { source, ..start.into() }
+        Entry::from(start).inheriting(cluster.id, round)
     }
 
     /// Runs until the open node votes and can serve clients, or has been stopped to start over.

@@ -2,14 +2,15 @@
 //! has met another cluster. The monitor then reports what to do, or stops the member if the other
 //! cluster has replaced the member's own.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join;
 use norn_knobs::sometimes;
 use norn_membership::{
-    Advice, Data, Directory, Remedy, Server, Situation, Source, Verdict, advise, decide,
-    find_other_clusters, is_related,
+    Advice, Data, Directory, Epoch, Remedy, Server, Situation, Verdict, advise, decide,
+    find_other_clusters, is_claim_reported,
 };
 use norn_node::{NodeInput, cluster_id, is_generated_member_id};
 
@@ -18,6 +19,7 @@ use super::report;
 use super::survey::{Survey, data_of, own_urls};
 use crate::config::MemberConfig;
 use crate::event_loop::Core;
+use crate::peers::Encounters;
 use crate::platform::runtime::time::Instant;
 use crate::platform::runtime::{self, time};
 
@@ -29,9 +31,14 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 /// members. Their clusters would not meet this one otherwise.
 const STRANGERS_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The clusters that the member reports, each with the URL of a member if one is known.
+type OtherClusters = BTreeMap<u64, Option<String>>;
+
 /// Runs for the lifetime of the server.
 pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
     let encounters = &core.transport.encounters;
+    // The other clusters that a survey has found, as opposed to those that have made a claim.
+    let found = Encounters::default();
     let mut led_at = Instant::now();
     // The first survey is due at once, because a successor may have started while this member was
     // down.
@@ -57,8 +64,9 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         core.membership.status.missing_members.set(count_missing_members(&core, &config));
         let is_survey_due = surveyed_at.is_none_or(|at| at.elapsed() >= STRANGERS_INTERVAL)
             && knows_strangers(&core, &config);
-        let needs_survey = is_leaderless || !encounters.recent().is_empty() || is_survey_due;
-        if !needs_survey {
+        let has_met_others = !encounters.recent().is_empty() || !found.recent().is_empty();
+        if !(is_leaderless || has_met_others || is_survey_due) {
+            core.membership.status.other_clusters.set(0);
             core.membership.status.set_finding(None);
             continue;
         }
@@ -74,8 +82,14 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
             return;
         }
 
-        record_other_clusters(&core, &config, &situation).await;
-        core.membership.status.set_finding(finding(&core, &situation, is_leaderless));
+        record_other_clusters(&core, &config, &situation, &found).await;
+
+        let mut claims = encounters.recent();
+        claims.retain(|(cluster, url)| is_claim_reported(&situation, *cluster, url.as_ref()));
+        let others: OtherClusters = claims.into_iter().chain(found.recent()).collect();
+
+        core.membership.status.other_clusters.set(others.len());
+        core.membership.status.set_finding(finding(&core, &situation, others, is_leaderless));
         time::sleep(SURVEY_INTERVAL).await;
     }
 }
@@ -114,26 +128,30 @@ fn knows_strangers(core: &Core, config: &MemberConfig) -> bool {
 
 /// The source of a recovery, with only those members whose URLs this cluster does not have. They
 /// would never dial this cluster if they returned.
-fn recovered_elsewhere(core: &Core) -> Option<Source> {
-    let mut source = core.membership.lineage.borrow().source.clone()?;
+fn recovered_elsewhere(core: &Core) -> Option<Epoch> {
+    let start = core.membership.lineage.borrow().epoch_start.clone()?;
+
+    let mut source = start.source;
     source.members.retain(|member| !is_member_at(core, &member.peer_urls));
 
-    (source.is_recovery && !source.members.is_empty()).then_some(source)
+    (start.is_recovery && !source.members.is_empty()).then_some(source)
 }
 
-/// Queries the unlisted members of the source, and returns those that still belong to the lineage.
-/// The query names no URL, so a stranger that has got one of their addresses reports nothing.
+/// Queries the unlisted members of the source, and returns those that have an epoch in common with
+/// this one. The query names neither this cluster nor a URL, so whoever is there reports nothing.
 async fn survey_source(core: &Core, config: &MemberConfig, own: &Data) -> Vec<Server> {
     let Some(source) = recovered_elsewhere(core) else { return Vec::new() };
 
-    let mut survey = Survey::of_list(config, &core.transport.dialer);
+    let dialer = core.transport.dialer.without_cluster_claim();
+    let mut survey = Survey::of_list(config, &dialer);
     survey.skip_listed();
     survey.origin = source.cluster.map(Origin::of_cluster);
     // No member has the ID 0, so none is left out by its ID.
     survey.add_members(&source.members, 0);
 
+    let epoch = own.epoch();
     let mut peers = survey.run(Directory::Data(own.clone())).await.peers;
-    peers.retain(|peer| peer.data().is_some_and(|data| is_related(own, data)));
+    peers.retain(|peer| peer.data().is_some_and(|data| epoch.fork(&data.epoch()).is_some()));
     peers
 }
 
@@ -184,13 +202,18 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
     situation
 }
 
-/// Records each available peer that belongs to another cluster as an encounter.
-async fn record_other_clusters(core: &Core, config: &MemberConfig, situation: &Situation) {
+/// Records in `found` the peers that serve another cluster, and may have clients of this one.
+async fn record_other_clusters(
+    core: &Core,
+    config: &MemberConfig,
+    situation: &Situation,
+    found: &Encounters,
+) {
     let own = situation.own.data().expect("the member has data");
 
     for peer in find_other_clusters(situation) {
         let data = peer.data().expect("a cluster's server has data");
-        core.transport.encounters.record(data.cluster, peer.peer_urls.first().cloned());
+        found.record(data.cluster, peer.peer_urls.first().cloned());
 
         // Tell a peer with the same cluster ID about the conflict. It would otherwise have no
         // reason to survey this member.
@@ -206,10 +229,14 @@ async fn record_other_clusters(core: &Core, config: &MemberConfig, situation: &S
 }
 
 /// What the operator should know, or `None` if all is well.
-fn finding(core: &Core, situation: &Situation, was_leaderless: bool) -> Option<Advice> {
+fn finding(
+    core: &Core,
+    situation: &Situation,
+    others: OtherClusters,
+    was_leaderless: bool,
+) -> Option<Advice> {
     let has_leader = situation.own.data().is_some_and(|own| own.has_leader);
-    let encounters = core.transport.encounters.recent();
-    if encounters.is_empty() && (has_leader || !was_leaderless) {
+    if others.is_empty() && (has_leader || !was_leaderless) {
         return None;
     }
 
@@ -217,7 +244,7 @@ fn finding(core: &Core, situation: &Situation, was_leaderless: bool) -> Option<A
 
     // Name the clusters that were met, since they may not be among the surveyed peers.
     if has_leader || advice.remedy == Remedy::RepairConnections {
-        for (cluster, url) in encounters {
+        for (cluster, url) in others {
             let note = match url {
                 _ if cluster == core.transport.cluster_id() => {
                     "; a peer has the same cluster ID, but another history".to_owned()

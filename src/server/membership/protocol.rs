@@ -10,7 +10,7 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 pub(crate) use norn_membership::MemberList;
-use norn_membership::{Activity, Position, Source};
+use norn_membership::{Activity, Epoch, EpochStart, Position};
 use norn_node::Member;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -79,7 +79,8 @@ pub(crate) struct Details {
     pub(crate) unapplied_writes: i64,
     pub(crate) has_removed_members: bool,
     pub(crate) initial_state: Option<u64>,
-    pub(crate) source: Option<Source>,
+    #[serde(rename = "source")]
+    pub(crate) epoch_start: Option<EpochStart>,
     pub(crate) data_dir: String,
     pub(crate) wal_dir: Option<String>,
     /// Whether the server has `--initial-root-password-file`.
@@ -93,8 +94,13 @@ pub(crate) struct Details {
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) enum Directory {
-    Empty { list: MemberList, may_bootstrap: bool },
+    Empty {
+        list: MemberList,
+        may_bootstrap: bool,
+    },
     Initialized(Cluster),
+    /// The files are damaged or incomplete. The report has the member ID 0.
+    Unusable,
 }
 
 /// A cluster, as one of its members knows it.
@@ -115,14 +121,14 @@ pub(crate) struct Cluster {
 impl Report {
     pub(crate) fn cluster(&self) -> Option<&Cluster> {
         match &self.directory {
-            Directory::Empty { .. } => None,
+            Directory::Empty { .. } | Directory::Unusable => None,
             Directory::Initialized(cluster) => Some(cluster),
         }
     }
 
-    /// The cluster from which the server's own was restored or recovered.
-    pub(crate) fn source(&self) -> Option<&Source> {
-        self.details.source.as_ref()
+    /// The epoch from which the server's own has begun.
+    pub(crate) fn source(&self) -> Option<&Epoch> {
+        self.details.epoch_start.as_ref().map(|start| &start.source)
     }
 
     /// Whether the server takes part in its cluster.
@@ -236,15 +242,15 @@ impl Query {
     }
 
     /// Whether the sender belongs to a cluster from which that of `own` was recovered. A snapshot
-    /// names only the members of its cluster.
+    /// without a record names only the members of its cluster.
     pub(crate) fn is_from_source_of(&self, own: &Report) -> bool {
         let Some(origin) = &self.origin else { return false };
-        let has_sender = |source: &Source| match source.cluster {
+        let has_sender = |source: &Epoch| match source.cluster {
             Some(cluster) => cluster == origin.cluster,
-            None => source.members.iter().any(|member| member.id == self.sender.id),
+            None => source.has_member(self.sender.id),
         };
 
-        own.source().into_iter().flat_map(Source::ancestors).any(has_sender)
+        own.source().into_iter().flat_map(Epoch::history).any(has_sender)
     }
 }
 

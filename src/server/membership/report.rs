@@ -44,7 +44,7 @@ pub(crate) fn of_running(core: &Core, config: &MemberConfig, sender: u64) -> Rep
             unapplied_writes: unapplied_writes(node),
             has_removed_members: node.members().removed().next().is_some(),
             initial_state: core.membership.lineage.borrow().initial_state,
-            source: core.membership.lineage.borrow().source.clone(),
+            epoch_start: core.membership.lineage.borrow().epoch_start.clone(),
             ..details(config)
         }
     });
@@ -89,7 +89,7 @@ pub(crate) fn of_inspected<R: Reader>(
 
     // A restored database is not imported before the node is opened, so until then its revision
     // comes from the lineage.
-    let restored_revision = lineage.source.as_ref().map(|source| source.revision);
+    let restored_revision = lineage.epoch_start.as_ref().map(|start| start.source.revision);
     let revision = inspection.revision().or(restored_revision).unwrap_or(0);
 
     let cluster = Cluster {
@@ -107,7 +107,7 @@ pub(crate) fn of_inspected<R: Reader>(
         revision,
         has_removed_members: members.removed().next().is_some(),
         initial_state: lineage.initial_state,
-        source: lineage.source.clone(),
+        epoch_start: lineage.epoch_start.clone(),
         ..details(config)
     };
 

@@ -8,7 +8,8 @@ use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use norn_membership::{
-    self as advice, Activity, Data, Directory, Mode, Offer, QueryFailure, Server, Situation, Source,
+    self as advice, Activity, Data, Directory, EpochStart, Mode, Offer, QueryFailure, Server,
+    Situation,
 };
 use norn_node::{Member, cluster_id, is_generated_member_id};
 
@@ -92,10 +93,10 @@ impl<'a> Survey<'a> {
 
     /// Adds the members of those ancestors whose place this member takes. A clone runs at other
     /// URLs, and so never queries its source.
-    pub(crate) fn add_replaced_members(&mut self, source: &Source) {
-        let own_urls = own_urls(self.config);
+    pub(crate) fn add_replaced_members(&mut self, start: &EpochStart) {
+        let urls = claimed_urls(self.config, start);
 
-        for ancestor in source.ancestors().filter(|ancestor| ancestor.is_replaced_at(&own_urls)) {
+        for ancestor in start.source.history().filter(|ancestor| ancestor.had_member_at(&urls)) {
             // No member has the ID 0, so none is left out by its ID.
             self.add_members(&ancestor.members, 0);
         }
@@ -231,6 +232,9 @@ impl<'a> Survey<'a> {
 
     /// What a peer's report shows about its data directory. A leader ID of 0 means no leader.
     fn directory(&self, own: &Directory, report: &Report) -> Directory {
+        if report.directory == protocol::Directory::Unusable {
+            return Directory::Unusable;
+        }
         let Some(mut data) = data_of(report) else { return Directory::Empty { member: report.id } };
 
         // In a successor, another machine may lead under this member's URL.
@@ -315,6 +319,14 @@ pub(crate) fn own_urls(config: &MemberConfig) -> Vec<String> {
     config.initial_cluster.get(&config.name).unwrap_or(&config.advertise_peer_urls).clone()
 }
 
+/// The URLs at which a new cluster takes the place of older ones. A recovery claims those of its
+/// whole list, because its copy may be older than its own host.
+pub(crate) fn claimed_urls(config: &MemberConfig, start: &EpochStart) -> Vec<String> {
+    let listed = config.initial_cluster.values().flatten().filter(|_| start.is_recovery);
+
+    listed.cloned().chain(own_urls(config)).collect()
+}
+
 /// A path that is valid in any working directory.
 pub(crate) fn absolute(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
@@ -332,7 +344,7 @@ pub(crate) fn data_of(report: &Report) -> Option<Data> {
         unapplied_writes: details.unapplied_writes,
         has_removed_members: details.has_removed_members,
         initial_state: details.initial_state,
-        source: details.source.clone(),
+        epoch_start: details.epoch_start.clone(),
         ..cluster_data(report.id, report.cluster()?)
     })
 }

@@ -2,7 +2,7 @@
 //! a new cluster that must first look for the old one. See `docs/internals/membership.md`.
 
 use norn_membership::{
-    Activity, Lineage, Member, OVERRIDE_FLAG, Role, Source, Verdict, advise, decide,
+    Activity, EpochStart, Lineage, Member, OVERRIDE_FLAG, Role, Verdict, advise, decide,
 };
 use norn_node::{Inspection, LogOrigin};
 
@@ -14,7 +14,7 @@ use crate::membership::auto::Applicant;
 use crate::membership::auto::holding::{NewCluster, survey_as_stopped};
 use crate::membership::protocol::{self, Report};
 use crate::membership::report;
-use crate::membership::survey::{data_of, own_urls};
+use crate::membership::survey::{claimed_urls, data_of};
 use crate::platform::runtime::disk::Reader;
 
 /// How the start continues.
@@ -104,12 +104,12 @@ impl Gate<'_> {
     /// Admits a new cluster, and records in `lineage` which cluster it replaces.
     async fn open_new_cluster(&self, lineage: &mut Lineage, is_restored: bool) -> Admission {
         let is_successor = is_restored
-            && !lineage.is_rehearsal
+            && !lineage.is_copy()
             && !lineage.is_contested
             && self.has_outlived_source(lineage).await;
 
-        if is_successor && let Some(source) = &mut lineage.source {
-            source.supersede_at(&own_urls(self.config));
+        if is_successor && let Some(start) = &mut lineage.epoch_start {
+            start.take_over_at(&claimed_urls(self.config, start));
         }
         self.record_force(lineage);
 
@@ -171,28 +171,19 @@ impl Gate<'_> {
         let is_only_voter = |member: &Member| member.id == own.member && member.role == Role::Voter;
         // If this is already the only member, the flag separates it from no other. It keeps the
         // record of the cluster from which it originally came.
-        if own.members.iter().all(is_only_voter) && lineage.source.is_some() {
+        if own.members.iter().all(is_only_voter) && lineage.epoch_start.is_some() {
             return;
         }
 
-        let mut source = Source::default();
-        source.cluster = Some(own.cluster);
-        source.member = Some(own.member);
-        source.position = own.position;
-        source.revision = own.revision;
-        source.members = own.members;
-        source.initial_state = own.initial_state;
-        // The forced cluster stays the successor of whatever it had replaced.
-        source.is_superseded = lineage.source.as_ref().is_some_and(|earlier| earlier.is_superseded);
-        source.set_earlier(lineage.source.take());
-        lineage.source = Some(source);
+        lineage.epoch_start = Some(EpochStart::forced(own.epoch()));
     }
 
     /// Whether this restored member replaces a cluster from which its data descends. It must have
     /// the peer URL of one of that cluster's members, and pass the check of a new cluster.
     async fn has_outlived_source(&self, lineage: &Lineage) -> bool {
-        let urls = own_urls(self.config);
-        if !lineage.source.as_ref().is_some_and(|source| source.is_replaced_at(&urls)) {
+        let is_in_place =
+            |start: &EpochStart| start.source.had_member_at(&claimed_urls(self.config, start));
+        if !lineage.epoch_start.as_ref().is_some_and(is_in_place) {
             return false;
         }
 

@@ -4,9 +4,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use norn_membership::Lineage;
 use norn_node::{
-    Config, Host, Inspection, Node, RepairSource, Start, Time, is_generated_member_id,
+    Config, Host, Inspection, Node, RepairSource, Time, is_generated_member_id,
+    lineage_kept_by_etcd,
 };
 use norn_storage::{Disk as _, DiskError, DiskOp, placeholder};
 
@@ -15,6 +17,7 @@ use super::gate::{Admission, Gate};
 use super::listeners::TlsSetup;
 use super::node_config::node_config;
 use super::start_log::log_start;
+use super::unusable::FailedStart;
 use super::{data_dir, flight, initial_auth, unusable};
 use crate::config::MemberConfig;
 use crate::config::discovery::Discovery;
@@ -61,6 +64,8 @@ pub(super) struct Opening<'a> {
     pub(super) started: Instant,
     /// Whether a peer has told this process that its member was removed.
     pub(super) is_removed: bool,
+    /// The previous attempt of this process, if it has failed.
+    pub(super) failed: Option<&'a FailedStart>,
 }
 
 /// A data directory on which a node may be opened.
@@ -82,13 +87,28 @@ impl Opening<'_> {
         config: Rc<MemberConfig>,
         dialer: Dialer,
     ) -> Result<Option<OpenedMember>, ServeError> {
-        match self.prepare(Rc::clone(&config), &dialer).await {
-            Ok(Some(prepared)) => self.open_node(prepared, dialer).map(Some),
-            Ok(None) => Ok(None),
-            Err(error) => {
-                let explained = unusable::explain(&error.to_string(), &config, &dialer).await;
-                Err(explained.map_or(error, ServeError::Unusable))
+        let prepare = self.prepare(Rc::clone(&config), &dialer);
+        let prepared = match self.failed.zip(self.applicant.as_deref()) {
+            None => prepare.await,
+            Some((failed, applicant)) => {
+                applicant.hold_unusable();
+                runtime::select! {
+                    prepared = time::sleep(failed.backoff).then(|()| prepare) => prepared,
+                    never = failed.keep_advising(applicant, &config, &dialer) => match never {},
+                }
             }
+        };
+
+        let open = |prepared| self.open_node(prepared, dialer.clone());
+        let error = match prepared.and_then(|prepared| prepared.map(open).transpose()) {
+            Ok(member) => return Ok(member),
+            Err(error) => error,
+        };
+
+        let text = error.to_string();
+        match unusable::advise_on(&text, &config, &dialer).await {
+            Some(advice) => Err(ServeError::Unusable { error: text, advice: Box::new(advice) }),
+            None => Err(error),
         }
     }
 
@@ -125,6 +145,12 @@ impl Opening<'_> {
         };
         let saved = if_current(on_disk);
         let mut lineage = if_current(recorded);
+        if lineage.epoch_start.is_none()
+            && let Some(kept) = lineage_kept_by_etcd(&disk, &base)
+        {
+            lineage.epoch_start = if_current(kept).epoch_start;
+        }
+
         // After a start without `--force-new-cluster`, that flag may take effect again.
         lineage.has_used_force &= config.flags.bool("force-new-cluster");
 
@@ -192,6 +218,7 @@ impl Opening<'_> {
     ) -> Result<Inspection<Reader>, ServeError> {
         let mut inspection = startup.inspect(disk, wake).await?;
         let Some(applicant) = &self.applicant else { return Ok(inspection) };
+        applicant.release_report();
 
         // The flags cannot recreate the first entries that a blank member has failed to write, so
         // the member starts empty.
@@ -248,9 +275,8 @@ impl Opening<'_> {
         let config = with_initial_cluster(config, self.log, is_initialized).await?;
         let entry = membership::choose_start(&config, dialer, applicant, is_initialized).await?;
 
-        if let (Start::Join { cluster_id, .. }, Some(source)) = (&entry.start, &entry.source) {
-            *lineage = Lineage::new(*cluster_id);
-            lineage.source = Some(source.clone());
+        if let Some(inherited) = &entry.lineage {
+            lineage.clone_from(inherited);
         }
         Ok(Some((config, entry)))
     }
@@ -389,6 +415,8 @@ impl OpenedMember {
             core.log.info("distributed tracing setup enabled", &fields);
         }
 
+        let history = core.membership.lineage.borrow().to_snapshot_record(core.transport.id());
+        core.enqueue(norn_node::NodeInput::SetHistory(history.into()));
         core.enqueue(norn_node::NodeInput::StreamSnapshots);
         core.enqueue(norn_node::NodeInput::SetKeyLimits(config.key_limits()));
         version_limit::start(core);

@@ -181,8 +181,7 @@ fn status_page(wanted: Option<StatusPage>, applicant: &Applicant) -> Response<Bo
         Some(StatusPage::Advice) => page(200, JSON, applicant.status.advice_json()),
         Some(StatusPage::Metrics) => {
             let mut text = MetricsPage::default();
-            // Encounters with other clusters are reported as 0 while the member waits.
-            applicant.status.write_metrics(0, &mut text);
+            applicant.status.write_metrics(&mut text);
             metrics::write_process(&mut text);
             page(200, "text/plain; version=0.0.4; charset=utf-8", text.finish())
         }

@@ -29,6 +29,8 @@ pub(crate) struct WaitStatus {
     pub(crate) awaits_authentication: Cell<bool>,
     /// The number of entries in `--initial-cluster` that the cluster has never had as members.
     pub(crate) missing_members: Cell<usize>,
+    /// The number of other clusters that may have clients of this one.
+    pub(crate) other_clusters: Cell<usize>,
     started: Instant,
     /// When the reason last changed in more than its details.
     changed: Cell<Instant>,
@@ -47,6 +49,7 @@ impl WaitStatus {
             finding: RefCell::new(None),
             awaits_authentication: Cell::new(false),
             missing_members: Cell::new(0),
+            other_clusters: Cell::new(0),
             started,
             changed: Cell::new(started),
             throttle: LogThrottle::default(),
@@ -130,15 +133,14 @@ impl WaitStatus {
         self.finding.borrow().as_ref().map(|finding| format!("[-]cluster failed: {finding}\n"))
     }
 
-    /// `other_clusters`: how many the member has recently met.
-    pub(crate) fn write_metrics(&self, other_clusters: usize, page: &mut MetricsPage) {
+    pub(crate) fn write_metrics(&self, page: &mut MetricsPage) {
         let is_waiting = self.reason.borrow().is_some();
         let help =
             "Whether this member waits to bootstrap, to join or for a quorum, or was removed.";
         page.gauge("norn_member_waiting", help, is_waiting.into());
 
-        let help = "Other clusters that this member has just dialled, or been dialled by.";
-        page.gauge("norn_other_clusters", help, other_clusters as f64);
+        let help = "Other clusters that this member has just met, and that may have its clients.";
+        page.gauge("norn_other_clusters", help, self.other_clusters.get() as f64);
 
         let help = "Entries of --initial-cluster that the cluster has never had as members.";
         page.gauge("norn_listed_members_missing", help, self.missing_members.get() as f64);

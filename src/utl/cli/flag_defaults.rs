@@ -84,10 +84,10 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     command(
         "recover",
         "<data directory, snapshot or continuous backup>...",
-        "Creates a new cluster from the copy of the data that loses the fewest writes",
+        "Creates a new cluster from the latest copy of the data",
         &[
             flag("yes", Bool, "false", "skip the confirmation prompt"),
-            flag("use", Text, "", "the copy to recover from (default: the recommended one)"),
+            flag("use", Text, "", "the copy to recover from (default: the latest one)"),
             flag("to", Text, "", "go back to this time or revision of the continuous backup"),
             flag(
                 "old-users",
@@ -102,6 +102,12 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
                 Bool,
                 "false",
                 "create a separate, private cluster, which never stops the real one",
+            ),
+            flag(
+                "separate",
+                Bool,
+                "false",
+                "create a cluster that runs beside the real one, such as for staging",
             ),
             flag(
                 "data-dir",

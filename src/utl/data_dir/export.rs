@@ -47,6 +47,11 @@ pub(crate) fn export(
     let hinted = |error: MemberError| error.with_salvage_hint(&from);
     let member = OfflineMember::read_only(from.clone(), EntryScope::Committed, scratch.path());
     let mut member = member.map_err(hinted)?;
+
+    // etcd keeps the record, also in its snapshots. A cluster's first epoch needs none.
+    if member.lineage().epoch_start.is_some() {
+        member.export_with_history();
+    }
     let database = Database::from_file(&member.export_database().map_err(hinted)?)?;
 
     let node = member.node();

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use norn_membership::Position;
+use norn_membership::{Lineage, Position};
 use norn_node::{
-    CallId, Config, Credentials, Error, ExportPart, Host, LargeRange, Method, Node, NodeEvent,
-    NodeInput, Ports, StreamId, Time, WatchPart,
+    CallId, Config, Credentials, Error, ExportPart, Host, LINEAGE_FILE, LargeRange, Method, Node,
+    NodeEvent, NodeInput, Ports, StreamId, Time, WatchPart, lineage_kept_by_etcd,
 };
 use norn_raft::Message;
 use norn_storage::wal::{Save, Wal, WalHardState, WalOptions, WalPosition};
-use norn_storage::{Disk as _, FileName};
+use norn_storage::{Disk as _, DiskRead, FileName};
 
 use super::MemberError;
 use crate::data_dir::placeholder::is_placeholder;
@@ -25,6 +25,7 @@ pub struct OfflineMember {
     outputs: CollectedOutputs,
     now: Time,
     last_stored: Position,
+    lineage: Lineage,
     place: DataDirPaths,
 }
 
@@ -116,6 +117,9 @@ impl OfflineMember {
             commit_all(&mut disk, &config.wal_dir).map_err(start_error)?;
         }
 
+        // Opening the node imports etcd's database, and drops the record in it.
+        let recorded = read_lineage(&disk);
+
         let reader = disk.reader();
         let node = Node::open(&mut disk, reader, config, Time::default())
             .map_err(|error| start_error(error.into()))?;
@@ -124,6 +128,9 @@ impl OfflineMember {
 
         let mut member = OfflineMember {
             last_stored: Position::new(term, index.0),
+            lineage: recorded
+                .filter(|lineage| lineage.cluster == node.cluster_id())
+                .unwrap_or_else(|| Lineage::new(node.cluster_id())),
             host: Host::new(node, disk),
             outputs: CollectedOutputs::default(),
             now: Time::default(),
@@ -137,6 +144,17 @@ impl OfflineMember {
     /// and appends another.
     pub(crate) fn last_stored(&self) -> Position {
         self.last_stored
+    }
+
+    /// What the directory records about its cluster.
+    pub(crate) fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
+    /// Makes later exports record the cluster's epochs, as snapshots do.
+    pub(crate) fn export_with_history(&mut self) {
+        let record = self.lineage.to_snapshot_record(self.node().id());
+        self.host.run_turn(self.now, [NodeInput::SetHistory(record.into())], &mut self.outputs);
     }
 
     pub fn node(&self) -> &Node<LayeredReader> {
@@ -187,6 +205,17 @@ impl OfflineMember {
         let name = self.request(Method::Export, Bytes::new())?;
         Ok(self.place.path(&FileName::new(String::from_utf8_lossy(&name))))
     }
+}
+
+/// Reads the record of a data directory, which may be about an earlier cluster in it.
+pub(crate) fn read_lineage(disk: &impl DiskRead) -> Option<Lineage> {
+    let file = FileName::new("member").join(LINEAGE_FILE);
+    let read_file = || {
+        let len = usize::try_from(disk.len(&file).ok()??).ok()?;
+        Lineage::from_json(&disk.read_at(&file, 0, len).ok()?).ok()
+    };
+
+    read_file().or_else(|| lineage_kept_by_etcd(disk, &Config::offline()))
 }
 
 /// Marks all entries of the log as committed.

@@ -58,9 +58,10 @@ impl SourceDatabase {
         entries: EntryScope,
     ) -> Result<SourceDatabase, MemberError> {
         let scratch = temporary_dir()?;
-        let path =
-            OfflineMember::read_only(place.clone(), entries, scratch.path())?.export_database()?;
-        Ok(SourceDatabase::temporary(path, scratch))
+        let mut member = OfflineMember::read_only(place.clone(), entries, scratch.path())?;
+        member.export_with_history();
+
+        Ok(SourceDatabase::temporary(member.export_database()?, scratch))
     }
 
     /// A database that was just written into `scratch`.

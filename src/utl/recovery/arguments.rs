@@ -153,6 +153,15 @@ fn check_usage(line: &CommandLine) -> CommandResult {
         ));
     }
 
+    if let Some(timeline) =
+        line.args.iter().find(|argument| backup::is_timeline(Path::new(argument)))
+    {
+        return bad_args(format!(
+            "{timeline} is one timeline of a continuous backup. Name the directory that contains it, \
+             and choose the timeline with --timeline"
+        ));
+    }
+
     let has_backup = line.args.iter().any(|argument| backup::is_backup(argument));
     let needs_backup = |flag: &&str| line.is_set(flag) && !has_backup;
     if let Some(flag) = ["to", "timeline", backup::KEY_FLAG].into_iter().find(needs_backup) {

@@ -72,11 +72,13 @@ pub(super) struct Restored {
 
 /// Whether an argument names the target of a continuous backup.
 pub(super) fn is_backup(argument: &str) -> bool {
-    let is_timeline = |path: &PathBuf| {
-        path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("timeline-"))
-    };
+    argument.contains("://") || children(Path::new(argument)).iter().any(|path| is_timeline(path))
+}
 
-    argument.contains("://") || children(Path::new(argument)).iter().any(is_timeline)
+/// Whether a path has the name of one of a backup's timelines.
+pub(super) fn is_timeline(path: &Path) -> bool {
+    let number = path.file_name().and_then(|name| name.to_str()?.strip_prefix("timeline-"));
+    number.is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
 /// Lists the timelines of a backup, oldest first.

@@ -1,22 +1,21 @@
-//! The surviving copies of a cluster's data, and the choice of the most recent one.
+//! Where a copy of the data ends, and what the members without a copy may have had beyond that.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use norn_membership::{Lineage, Position, Source};
-use norn_node::{LINEAGE_FILE, Member, quorum};
+use norn_membership::{Epoch, Lineage, Position};
+use norn_node::{Member, lineage_of_database, quorum};
 
 use super::error::RecoveryError;
 use crate::bbolt::Database;
 use crate::data_dir::offline_member::{EntryScope, MemberIdentity, OfflineMember};
-use crate::data_dir::{placeholder, source};
+use crate::data_dir::source;
 use crate::snapshot::restore;
 use norn_files::DataDirPaths;
-use norn_files::lock::DirectoryLock;
 
 /// A surviving data directory or snapshot of the old cluster.
 #[derive(Clone, Debug)]
-pub struct Candidate {
+pub(super) struct Candidate {
     pub path: PathBuf,
     /// The member that owns the data directory, or `None` for a snapshot.
     pub member: Option<MemberIdentity>,
@@ -26,23 +25,11 @@ pub struct Candidate {
     pub revision: i64,
     /// The members according to the last entry.
     pub members: Vec<Member>,
+    /// What the copy records about its cluster.
+    pub lineage: Lineage,
 }
 
 impl Candidate {
-    /// # Errors
-    /// The data is damaged, or a member is running with it.
-    pub fn from_path(
-        path: &Path,
-        timeout: std::time::Duration,
-    ) -> Result<Candidate, RecoveryError> {
-        let path = &placeholder::resolve(path)?;
-        if !path.is_dir() {
-            return Candidate::from_snapshot(path);
-        }
-        let _lock = DirectoryLock::for_tool(&DataDirPaths::new(path), timeout)?;
-        Candidate::from_locked_dir(path)
-    }
-
     /// Reads a data directory that the caller has locked.
     pub(crate) fn from_locked_dir(path: &Path) -> Result<Candidate, RecoveryError> {
         let place = DataDirPaths::new(path);
@@ -57,6 +44,7 @@ impl Candidate {
             index,
             revision: node.store().current(),
             members: node.members().iter().cloned().collect(),
+            lineage: member.lineage().clone(),
         })
     }
 
@@ -70,6 +58,7 @@ impl Candidate {
             index: database.meta_number(b"consistent_index").map_err(named)?,
             revision: restore::last_revision(&database).map_err(named)?,
             members: database.members().map_err(named)?.iter().cloned().collect(),
+            lineage: lineage_of_database(&database.reader).map_err(named)?.unwrap_or_default(),
         })
     }
 
@@ -80,35 +69,19 @@ impl Candidate {
             .map_or_else(|| format!("{id:x}"), |member| member.name.clone())
     }
 
-    /// What a cluster that is made from this copy records about it.
-    pub fn source(&self) -> Source {
-        let mut source = Source {
-            cluster: self.member.map(|own| own.cluster_id),
+    /// Its epoch, with the history before it.
+    pub(super) fn epoch(&self) -> Epoch {
+        Epoch {
             member: self.member.map(|own| own.id),
             position: self.member.map(|_| Position::new(self.term, self.index)),
             revision: self.revision,
             members: self.members.iter().map(Member::describe).collect(),
-            ..Source::default()
-        };
-
-        let lineage = self.lineage().unwrap_or_default();
-        source.initial_state = lineage.initial_state;
-        source.set_earlier(lineage.source);
-
-        source
-    }
-
-    /// What the directory records about the past of its cluster.
-    pub(super) fn lineage(&self) -> Option<Lineage> {
-        let json = std::fs::read(self.path.join("member").join(LINEAGE_FILE)).ok()?;
-        let lineage = Lineage::from_json(&json).ok()?;
-
-        // A directory without its WAL has no cluster ID to compare.
-        self.member.is_none_or(|own| own.cluster_id == lineage.cluster).then_some(lineage)
+            ..self.lineage.epoch()
+        }
     }
 
     /// The member's display name, or "a snapshot".
-    pub fn owner(&self) -> String {
+    pub(super) fn owner(&self) -> String {
         self.member.map_or_else(|| "a snapshot".to_owned(), |own| self.member_name(own.id))
     }
 }

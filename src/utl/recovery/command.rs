@@ -2,24 +2,55 @@
 //! changes until the user confirms.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use norn_command::exit::{CommandResult, bad_args, failed};
-use norn_command::flags::CommandLine;
+use norn_command::flags::{CommandLine, ParseOutcome};
 use norn_command::stdin::confirm;
+use norn_files::DataDirPaths;
 
 use super::arguments::{Arguments, open_earlier};
+use super::contents::Contents;
 use super::copies::Copies;
 use super::error::RecoveryError;
 use super::input::RecoveryInput;
 use super::location::{Location, is_same_file};
-use super::plan::RecoveryPlan;
-use super::selection::{self, Contents};
+use super::plan::{RecoveryPlan, copy_flag};
+use super::selection::{self, Unordered};
 use super::{next_steps, report};
 use crate::cli::arguments::command_error;
+use crate::cli::flag_defaults::cli_spec;
+use crate::files::ownership;
 
 /// # Errors
 /// The reason why the cluster cannot be recovered. In this case nothing has changed.
 pub fn run(line: &CommandLine) -> CommandResult {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let target = recover(line, now, &mut |text| print!("{text}"))?;
+
+    ownership::log_ownership(&target);
+    Ok(())
+}
+
+/// Runs the command with these words at the Unix time `now`, for the simulator.
+///
+/// # Errors
+/// As for [`run`].
+pub fn run_silently(words: &[String], now: Duration) -> CommandResult {
+    let words = [&["recover".to_owned()], words].concat();
+
+    match cli_spec("nornutl").parse(&words, &[])? {
+        ParseOutcome::Run(line) => recover(&line, now, &mut |_| {}).map(drop),
+        ParseOutcome::Help(_) => bad_args("the words ask for help"),
+    }
+}
+
+/// Gives the report to `show`. Returns where the new member is.
+fn recover(
+    line: &CommandLine,
+    now: Duration,
+    show: &mut dyn FnMut(&str),
+) -> CommandResult<DataDirPaths> {
     if line.args.is_empty() {
         return bad_args(
             "recover needs what is left: data directories, snapshots and continuous backups",
@@ -30,23 +61,24 @@ pub fn run(line: &CommandLine) -> CommandResult {
     if named.is_empty() {
         return failed(RecoveryError::NoCandidates);
     }
-    print!("{}", report::table(&named));
+    show(&report::table(&named));
 
     let inputs = named.iter_mut().chain(&mut found);
     let mut contents: Vec<&mut Contents> = inputs.map(|input| &mut input.contents).collect();
-    selection::share_evidence(&mut contents);
+    selection::share_records(&mut contents);
+    selection::mark_diverged(&mut contents);
 
-    let index = choose(line, &named)?;
+    let index = choose(line, &named, show)?;
     let mut chosen = named.remove(index);
     let database = chosen.export().map_err(command_error)?;
 
     let data_dir = choose_data_dir(line, &chosen, &named)?;
     let mut copies = Copies { chosen, named, found, unusable };
     open_earlier(line, &data_dir, &mut copies);
-    selection::share_sources(&mut copies.contents_mut());
+    selection::share_records(&mut copies.contents_mut());
 
-    let plan = RecoveryPlan::new(line, &copies, data_dir, &database)?;
-    print!("{}", report::plan(&plan, &copies));
+    let plan = RecoveryPlan::new(line, &copies, data_dir, &database, now)?;
+    show(&report::plan(&plan, &copies));
     confirm_plan(line, &plan, &copies)?;
 
     let is_in_place = copies.chosen.location().is_some_and(|location| {
@@ -55,16 +87,20 @@ pub fn run(line: &CommandLine) -> CommandResult {
 
     let kept = plan.execute(&database).map_err(command_error)?;
     if let Some(kept) = &kept {
-        println!("The old state is in {}.", kept.display());
+        show(&format!("The old state is in {}.\n", kept.display()));
     }
 
     let copy = kept.as_ref().filter(|_| is_in_place).unwrap_or(&copies.chosen.candidate.path);
-    print!("{}", next_steps::describe(&plan, copies.members(), copy));
-    Ok(())
+    show(&next_steps::describe(&plan, copies.members(), copy));
+    Ok(plan.target)
 }
 
-/// Returns the index of the copy that the flags select, or else of the recommended one.
-fn choose(line: &CommandLine, inputs: &[RecoveryInput]) -> CommandResult<usize> {
+/// Returns the index of the copy that the flags select, or else of the latest one.
+fn choose(
+    line: &CommandLine,
+    inputs: &[RecoveryInput],
+    show: &mut dyn FnMut(&str),
+) -> CommandResult<usize> {
     let is_selected = |input: &RecoveryInput| {
         let is_used = is_same_file(&input.candidate.path, Path::new(line.text("use")));
         (is_used || !line.is_set("use")) && (input.backup().is_some() || !line.is_set("to"))
@@ -72,25 +108,27 @@ fn choose(line: &CommandLine, inputs: &[RecoveryInput]) -> CommandResult<usize> 
     let selected: Vec<usize> = (0..inputs.len()).filter(|at| is_selected(&inputs[*at])).collect();
     let contents: Vec<&Contents> = selected.iter().map(|at| &inputs[*at].contents).collect();
 
-    let Some(best) = selection::recommend(&contents) else {
+    if selected.is_empty() {
         return bad_args(
             "--use must name a SOURCE of the table, and with --to a continuous backup",
         );
-    };
-    let best = selected[best];
-
-    let is_unrelated = |at: &&usize| inputs[**at].contents.is_unrelated_to(&inputs[best].contents);
-    if let Some(other) = selected.iter().find(is_unrelated) {
-        return failed(format!(
-            "{} and {} belong to different clusters, and have no write in common. Choose one with {} or \
-             {}",
-            inputs[best].label(),
-            inputs[*other].label(),
-            inputs[best].selecting_flags(),
-            inputs[*other].selecting_flags()
-        ));
     }
-    Ok(best)
+
+    let (one, other) = match selection::recommend(&contents) {
+        Ok(best) => return Ok(selected[best]),
+        Err(Unordered(one, other)) => (&inputs[selected[one]], &inputs[selected[other]]),
+    };
+
+    show(&report::differences(one, other));
+    failed(format!(
+        "cannot tell whether {} or {} is the later copy, so nothing was changed: {}. Choose one with \
+         {} or {}",
+        one.label(),
+        other.label(),
+        report::why_unordered(&one.contents, &other.contents),
+        one.selecting_flags(),
+        other.selecting_flags()
+    ))
 }
 
 /// The data directory of the new member.
@@ -102,8 +140,8 @@ fn choose_data_dir(
     if !line.text("data-dir").is_empty() {
         return Ok(PathBuf::from(line.text("data-dir")));
     }
-    if line.bool("rehearsal") {
-        return bad_args("--rehearsal needs a --data-dir of its own");
+    if let Some(flag) = copy_flag(line) {
+        return bad_args(format!("--{flag} needs a --data-dir of its own"));
     }
 
     // The member may have a WAL elsewhere, which would not fit the new one.
@@ -134,8 +172,8 @@ fn confirm_plan(line: &CommandLine, plan: &RecoveryPlan, copies: &Copies) -> Com
         return Ok(());
     }
 
-    // A rehearsal gives up nothing.
-    if let Some(argument) = copies.unusable.first().filter(|_| !plan.is_rehearsal) {
+    // A cluster beside the real one gives up nothing.
+    if let Some(argument) = copies.unusable.first().filter(|_| !plan.is_copy) {
         return failed(format!(
             "{argument} is not usable, and may hold later writes, so nothing was changed. Correct \
              it, or confirm with {}",
@@ -145,7 +183,7 @@ fn confirm_plan(line: &CommandLine, plan: &RecoveryPlan, copies: &Copies) -> Com
 
     // The WAL may be in a directory of its own, and has the member's last writes.
     let mut inputs = [&copies.chosen].into_iter().chain(&copies.named);
-    if let Some(input) = inputs.find(|input| input.lacks_wal() && !plan.is_rehearsal) {
+    if let Some(input) = inputs.find(|input| input.lacks_wal() && !plan.is_copy) {
         return failed(format!(
             "{} has no WAL, which may hold later writes, so nothing was changed. Link it, or confirm \
              with {}",
@@ -159,7 +197,7 @@ fn confirm_plan(line: &CommandLine, plan: &RecoveryPlan, copies: &Copies) -> Com
         !other.contents.has_gaps && !other.contents.surplus_over(&chosen.contents).is_empty()
     };
 
-    let replaced = copies.in_data_dir(&plan.target.data_dir).filter(|_| !plan.is_rehearsal);
+    let replaced = copies.in_data_dir(&plan.target.data_dir).filter(|_| !plan.is_copy);
     if let Some(other) = copies.named.iter().chain(replaced).find(loses_writes) {
         return failed(format!(
             "{} has writes that {} lacks, so nothing was changed. To give them up, \

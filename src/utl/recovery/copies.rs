@@ -4,9 +4,9 @@ use std::path::Path;
 
 use norn_node::Member;
 
+use super::contents::Contents;
 use super::input::RecoveryInput;
 use super::location::{Location, is_same_file};
-use super::selection::Contents;
 
 pub(super) struct Copies {
     pub(super) chosen: RecoveryInput,
@@ -36,15 +36,14 @@ impl Copies {
     /// the latest writes, but only the members of its last snapshot.
     pub(super) fn members(&self) -> &[Member] {
         let chosen = &self.chosen;
-        if chosen.contents.source.member.is_some() {
+        if chosen.contents.epoch.member.is_some() {
             return &chosen.candidate.members;
         }
 
-        let is_same_cluster =
-            |other: &&RecoveryInput| other.contents.is_same_cluster(&chosen.contents);
+        let is_same_epoch = |other: &&RecoveryInput| other.contents.is_same_epoch(&chosen.contents);
         let is_later = |other: &&RecoveryInput| other.candidate.index > chosen.candidate.index;
 
-        let later = self.others().filter(is_same_cluster).filter(is_later);
+        let later = self.others().filter(is_same_epoch).filter(is_later);
         &later.max_by_key(|other| other.candidate.index).unwrap_or(chosen).candidate.members
     }
 

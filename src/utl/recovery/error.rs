@@ -13,21 +13,9 @@ use norn_files::lock::LockError;
 
 /// Why a copy cannot be read or chosen, or the new member cannot be put in place.
 #[derive(Debug, thiserror::Error)]
-pub enum RecoveryError {
+pub(crate) enum RecoveryError {
     #[error("nothing to recover from")]
     NoCandidates,
-    #[error(
-        "these directories belong to different clusters ({}): pass only those of one cluster",
-        format_ids(cluster_ids)
-    )]
-    DifferentClusters { cluster_ids: Vec<u64> },
-    #[error(
-        "cannot tell whether {} or {} is more recent: they do not fit into one history, as \
-         after a restore. Pass only the one that you want",
-        paths[0].display(),
-        paths[1].display()
-    )]
-    NotComparable { paths: [PathBuf; 2] },
     #[error("{}: {source}", path.display())]
     UnreadableSnapshot { path: PathBuf, source: BoltError },
     /// The old member is still in its place.
@@ -50,8 +38,4 @@ pub enum RecoveryError {
     Restore(#[from] RestoreError),
     #[error(transparent)]
     File(#[from] FileError),
-}
-
-fn format_ids(ids: &[u64]) -> String {
-    ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(", ")
 }

@@ -247,6 +247,19 @@ impl History {
         history.revision = history.revision.max(compacted);
         history
     }
+
+    /// A history that ends at `revision`. A record without a creation revision is a deletion.
+    pub(super) fn of_records(records: &[KeyValue], compacted: i64, revision: i64) -> History {
+        let mut history = History { compacted, ..History::default() };
+        for KeyValue { key, value, create_revision, mod_revision, version, .. } in records {
+            let generation = Generation { created: *create_revision, version: *version };
+            let generation = (*create_revision > 0).then_some(generation);
+
+            history.push(Revision::new(*mod_revision, 0), key, generation, crc32c::crc32c(value));
+        }
+
+        History { revision, ..history }
+    }
 }
 
 #[cfg(test)]

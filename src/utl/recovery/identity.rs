@@ -52,13 +52,17 @@ impl Identity {
         let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let chosen = &copies.chosen;
         let members = copies.members();
-        let predecessor = members
+        let local_member = local.and_then(RecoveryInput::own_member);
+        let in_old_cluster = members
             .iter()
             .find(|member| Some(member.name.as_str()) == given("name"))
-            .or_else(|| local.and_then(RecoveryInput::own_member))
+            .or(local_member)
             .or_else(|| find_on_host(members, &host_name))
-            .or_else(|| chosen.own_member())
-            .filter(|_| !is_rehearsal);
+            .or_else(|| chosen.own_member());
+
+        // A copy must not get the name and the URLs of a member of the real cluster.
+        let predecessor = if line.bool("separate") { local_member } else { in_old_cluster };
+        let predecessor = predecessor.filter(|_| !is_rehearsal);
 
         let old_name =
             predecessor.map(|member| member.name.as_str()).filter(|name| !name.is_empty());
@@ -126,7 +130,7 @@ fn check_same_urls(name: &str, listed: &[String], advertised: &str) -> CommandRe
 /// Whether the member of a directory has run with the state `auto` or `join`.
 fn recorded_mode(input: &RecoveryInput) -> Option<bool> {
     let id = input.own_member()?.id;
-    Some(input.lineage.is_automatic.unwrap_or(is_generated_member_id(id)))
+    Some(input.candidate.lineage.is_automatic.unwrap_or(is_generated_member_id(id)))
 }
 
 /// Finds the only member whose name, or the host of whose URL, is this host name. Domains are

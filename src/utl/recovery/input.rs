@@ -4,25 +4,22 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use norn_membership::{Lineage, Position, Source, shell_word};
+use norn_membership::{EpochStart, Lineage, Position, shell_path};
 use norn_node::Member;
 
 use super::backup::{Restored, Timeline};
 use super::candidate::Candidate;
+use super::contents::Contents;
 use super::error::RecoveryError;
 use super::history::History;
 use super::location::{Location, ReadableDir};
-use super::selection::Contents;
 use super::users::Users;
 use crate::bbolt::Database;
-use crate::data_dir::offline_member::{EntryScope, OfflineMember};
+use crate::data_dir::offline_member::{EntryScope, OfflineMember, read_lineage};
 use crate::data_dir::source::{self, SourceDatabase};
 use crate::salvage::{AuthLossPolicy, SalvageError, SalvagedData};
-use norn_files::DataDirPaths;
 use norn_files::lock::DirectoryLock;
-
-/// The term of the entries that a restore writes. Every leader has a higher one.
-const INITIAL_TERM: u64 = 1;
+use norn_files::{DataDirPaths, LayeredDisk};
 
 /// Why an input is not usable.
 #[derive(Debug, thiserror::Error)]
@@ -39,8 +36,6 @@ pub(super) struct RecoveryInput {
     pub(super) candidate: Candidate,
     pub(super) contents: Contents,
     pub(super) users: Users,
-    /// What a member's directory records about its cluster.
-    pub(super) lineage: Lineage,
     /// When it was last written to, as a Unix time.
     pub(super) modified: Option<Duration>,
     pub(super) kind: InputKind,
@@ -69,7 +64,7 @@ impl RecoveryInput {
         let database = SourceDatabase::from_path(path, EntryScope::All, timeout)?;
         let modified = path.metadata().and_then(|metadata| metadata.modified()).ok();
 
-        let mut contents = Contents::new(candidate.source(), read_history(&database, false)?);
+        let (mut contents, users) = read_contents(&candidate, &database, false)?;
         contents.committed_index = candidate.index;
         // Snapshots of etcd 3.4 have no term.
         contents.last_entry =
@@ -77,9 +72,8 @@ impl RecoveryInput {
 
         Ok(RecoveryInput {
             contents,
-            users: read_users(&database)?,
+            users,
             candidate,
-            lineage: Lineage::default(),
             modified: modified.and_then(unix_time),
             kind: InputKind::Snapshot(database),
         })
@@ -90,19 +84,16 @@ impl RecoveryInput {
         restored: Restored,
         database: SourceDatabase,
     ) -> Result<Self, RecoveryError> {
-        let candidate = Candidate::from_snapshot(&database.path)?;
+        let mut candidate = Candidate::from_snapshot(&database.path)?;
+        candidate.lineage.cluster = restored.cluster_id;
 
-        let mut source = candidate.source();
-        source.cluster = Some(restored.cluster_id);
-
-        let mut contents = Contents::new(source, read_history(&database, false)?);
+        let (mut contents, users) = read_contents(&candidate, &database, false)?;
         contents.timeline = Some((target.to_owned(), restored.timeline));
 
         Ok(RecoveryInput {
             contents,
-            users: read_users(&database)?,
+            users,
             candidate: Candidate { path: PathBuf::from(target), ..candidate },
-            lineage: Lineage::default(),
             modified: norn_go::parse_timestamp(&restored.time),
             kind: InputKind::Backup(restored, database),
         })
@@ -125,9 +116,8 @@ impl RecoveryInput {
         };
 
         let has_gaps = salvaged.as_ref().is_some_and(|salvaged| salvaged.report.has_gaps);
-        let mut contents = Contents::new(candidate.source(), read_history(&database, has_gaps)?);
-        let lineage = candidate.lineage().unwrap_or_default();
-        contents.has_diverged = lineage.has_diverged;
+        let (mut contents, users) = read_contents(&candidate, &database, has_gaps)?;
+        contents.has_diverged = candidate.lineage.has_diverged;
         contents.has_gaps = has_gaps;
         contents.is_damaged = salvaged.is_some();
         if let Some(salvaged) = &salvaged {
@@ -138,8 +128,7 @@ impl RecoveryInput {
 
         Ok(RecoveryInput {
             contents,
-            users: read_users(&database)?,
-            lineage,
+            users,
             candidate: Candidate { path: location.path().to_owned(), ..candidate },
             modified: location.modified().and_then(unix_time),
             kind: InputKind::Directory(Box::new(MemberDirectory {
@@ -240,7 +229,7 @@ impl RecoveryInput {
 
     /// The flag with which the operator chooses it.
     pub(super) fn selecting_flags(&self) -> String {
-        let path = shell_word(&self.candidate.path.to_string_lossy());
+        let path = shell_path(&self.candidate.path);
 
         match self.backup() {
             Some(backup) => format!("--use {path} --timeline {}", backup.timeline),
@@ -261,22 +250,19 @@ impl RecoveryInput {
         }
     }
 
-    /// The copy from which this one was recovered, if its member has never served. It then holds
-    /// nothing else, and a repeated recovery takes its place instead of descending from it.
-    pub(super) fn unserved_source(&self) -> Option<&Source> {
-        let own = &self.contents.source;
-        let has_served = own.position.is_none_or(|Position { term, .. }| term > INITIAL_TERM);
-
-        own.earlier.as_deref().filter(|_| !has_served)
+    /// How this copy was made, if its member has never served. It then holds nothing else, and a
+    /// repeated recovery takes its place instead of descending from it.
+    pub(super) fn unserved_start(&self) -> Option<&EpochStart> {
+        let own = &self.contents.epoch;
+        own.start.as_deref().filter(|_| own.position.is_some_and(Position::is_before_first_leader))
     }
 
-    /// The highest revision that this copy knows any cluster of its lineage to have used.
+    /// The highest revision that this copy knows any related cluster to have used.
     pub(super) fn highest_revision(&self) -> i64 {
-        let epoch = self.lineage.source.as_ref().and_then(|source| source.epoch);
-        let successor = self.lineage.successor.as_ref().map(|successor| successor.revision);
+        let successor = self.candidate.lineage.successor.as_ref().map(|later| later.revision);
         let backup = self.backup().map(|backup| backup.highest_revision);
 
-        [epoch, successor, backup].into_iter().flatten().fold(self.candidate.revision, i64::max)
+        successor.into_iter().chain(backup).fold(self.contents.epoch.highest_revision(), i64::max)
     }
 }
 
@@ -300,9 +286,18 @@ fn salvage(
     };
 
     let database = salvaged.to_source()?;
-    let candidate = Candidate::from_snapshot(&database.path)?;
-    let candidate =
-        Candidate { path: paths.data_dir.clone(), member: salvaged.identity, ..candidate };
+
+    // A directory without its WAL has no cluster ID to compare.
+    let cluster = salvaged.identity.map(|own| own.cluster_id);
+    let recorded = read_lineage(&LayeredDisk::plain(paths.clone()));
+    let recorded = recorded.filter(|lineage| cluster.is_none_or(|id| id == lineage.cluster));
+
+    let candidate = Candidate {
+        path: paths.data_dir.clone(),
+        member: salvaged.identity,
+        lineage: recorded.unwrap_or_else(|| Lineage::new(cluster.unwrap_or(0))),
+        ..Candidate::from_snapshot(&database.path)?
+    };
 
     Ok((candidate, database, salvaged))
 }
@@ -317,18 +312,20 @@ fn last_committed(paths: &DataDirPaths) -> Result<(u64, i64), RecoveryError> {
     Ok((index, member.node().store().current()))
 }
 
-fn read_history(file: &SourceDatabase, has_gaps: bool) -> Result<History, RecoveryError> {
+fn read_contents(
+    candidate: &Candidate,
+    file: &SourceDatabase,
+    has_gaps: bool,
+) -> Result<(Contents, Users), RecoveryError> {
     let database = Database::from_file(&file.path)?;
+    let named = |source| RecoveryError::UnreadableSnapshot { path: file.path.clone(), source };
 
-    History::read(&database, has_gaps)
-        .map_err(|source| RecoveryError::UnreadableSnapshot { path: file.path.clone(), source })
-}
+    let history = History::read(&database, has_gaps).map_err(named)?;
+    let users = Users::read(&database).map_err(named)?;
 
-fn read_users(file: &SourceDatabase) -> Result<Users, RecoveryError> {
-    let database = Database::from_file(&file.path)?;
-
-    Users::read(&database)
-        .map_err(|source| RecoveryError::UnreadableSnapshot { path: file.path.clone(), source })
+    let mut contents = Contents::new(candidate.epoch(), history);
+    contents.users_version = users.version();
+    Ok((contents, users))
 }
 
 fn unix_time(time: SystemTime) -> Option<Duration> {

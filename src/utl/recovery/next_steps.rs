@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use norn_membership::{AUTOMATIC_REJOIN, Role, shell_word};
+use norn_membership::{AUTOMATIC_REJOIN, Role, shell_path, shell_word};
 use norn_node::Member;
 
 use super::plan::RecoveryPlan;
@@ -13,9 +13,9 @@ use super::rehearsal::Sockets;
 pub(super) fn describe(plan: &RecoveryPlan, old_members: &[Member], copy: &Path) -> String {
     let identity = &plan.identity;
 
-    let mut directories = format!("--data-dir={}", plan.target.data_dir.display());
+    let mut directories = format!("--data-dir={}", shell_path(&plan.target.data_dir));
     if let Some(wal_dir) = &plan.target.wal_dir {
-        directories += &format!(" --wal-dir={}", wal_dir.display());
+        directories += &format!(" --wal-dir={}", shell_path(wal_dir));
     }
     let start = format!("Start {} with {directories}.\n", identity.name);
 
@@ -26,11 +26,12 @@ pub(super) fn describe(plan: &RecoveryPlan, old_members: &[Member], copy: &Path)
         return format!(
             "Run this command for each other member, with its own --name and --data-dir, with a \
              copy of {} as the only argument, and with these flags. Then start all of them.\n\n  \
-             --initial-cluster-token {} --bump-revision {}{}\n",
-            copy.display(),
+             --initial-cluster-token {} --bump-revision {}{}{}\n",
+            shell_path(copy),
             shell_word(&plan.token),
             plan.revisions.bump,
-            if plan.users.is_old_on_purpose { " --old-users" } else { "" }
+            if plan.users.is_old_on_purpose { " --old-users" } else { "" },
+            if plan.is_copy { " --separate" } else { "" }
         );
     }
 
@@ -39,7 +40,7 @@ pub(super) fn describe(plan: &RecoveryPlan, old_members: &[Member], copy: &Path)
     others.sort_by(|a, b| a.name.cmp(&b.name));
 
     match identity.is_automatic {
-        _ if others.is_empty() => start,
+        _ if others.is_empty() || plan.is_copy => start,
         true => start + &rejoin_automatically(&others),
         false => start + &add_by_hand(plan, &others),
     }
@@ -49,10 +50,9 @@ fn start_rehearsal(plan: &RecoveryPlan, sockets: &Sockets) -> String {
     let identity = &plan.identity;
     let list = initial_cluster_entries(&identity.name, &identity.urls).join(",");
 
-    let mut directories =
-        format!("--data-dir {}", shell_word(&plan.target.data_dir.to_string_lossy()));
+    let mut directories = format!("--data-dir {}", shell_path(&plan.target.data_dir));
     if let Some(wal_dir) = &plan.target.wal_dir {
-        directories += &format!(" --wal-dir {}", shell_word(&wal_dir.to_string_lossy()));
+        directories += &format!(" --wal-dir {}", shell_path(wal_dir));
     }
 
     let client_url = shell_word(&sockets.client_url);

@@ -1,14 +1,17 @@
 //! What a recovery will write, and where.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use bytes::Bytes;
 use norn_command::exit::{CommandResult, bad_args};
 use norn_command::flags::CommandLine;
 use norn_command::temporary::{self, Temporary};
 use norn_files::entries;
-use norn_membership::{Lineage, Source, first_revision};
+use norn_membership::{EpochStart, Lineage, first_revision};
 use norn_node::Member;
+use norn_proto::etcdserverpb::{AlarmMember, AlarmType};
+use prost::Message as _;
 
 use super::copies::Copies;
 use super::error::RecoveryError;
@@ -18,10 +21,11 @@ use super::location::Location;
 use super::rehearsal::Sockets;
 use super::replacement::replace_member;
 use super::users_choice::UsersChoice;
-use crate::bbolt::Database;
+use super::wal_dir::{self, NewWal};
+use crate::bbolt::{BucketEdit, Database, DatabaseError};
 use crate::cli::arguments::{command_error, lock_timeout};
-use crate::data_dir::bootstrap::{self, BootstrapError};
-use crate::files::ownership::{self, Owner};
+use crate::data_dir::bootstrap::{self};
+use crate::files::ownership::Owner;
 use crate::files::{FileError, replace};
 use crate::snapshot::restore::{RestoreOptions, last_revision};
 use norn_files::DataDirPaths;
@@ -34,12 +38,13 @@ pub(super) struct RecoveryPlan {
     pub(super) target: DataDirPaths,
     /// Whether the data directory has a `member`, which is moved aside.
     pub(super) replaces_member: bool,
-    pub(super) is_rehearsal: bool,
+    /// Whether the new cluster is a rehearsal, or runs beside its source for another reason.
+    pub(super) is_copy: bool,
     /// Where a rehearsal listens.
     pub(super) sockets: Option<Sockets>,
     pub(super) users: UsersChoice,
     /// What the new cluster records about the chosen copy.
-    pub(super) source: Source,
+    pub(super) start: EpochStart,
     pub(super) revisions: Revisions,
     /// Keeps a server from starting in the data directory, unless an input does that.
     _lock: Option<DirectoryLock>,
@@ -57,17 +62,19 @@ pub(super) struct Revisions {
 }
 
 impl RecoveryPlan {
-    /// `database` has the data of the chosen copy.
+    /// `database` has the data of the chosen copy. `now` is the Unix time.
     pub(super) fn new(
         line: &CommandLine,
         copies: &Copies,
         data_dir: PathBuf,
         database: &Path,
+        now: Duration,
     ) -> CommandResult<RecoveryPlan> {
         let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
         let target = DataDirPaths { data_dir, wal_dir };
-        let is_rehearsal = line.bool("rehearsal");
-        let sockets = is_rehearsal.then(|| Sockets::in_dir(&target.data_dir)).transpose()?;
+        let is_copy = copy_flag(line).is_some();
+        let sockets = line.bool("rehearsal").then(|| Sockets::in_dir(&target.data_dir));
+        let sockets = sockets.transpose()?;
 
         let replaced = copies.in_data_dir(&target.data_dir);
         let lock = match replaced {
@@ -77,27 +84,33 @@ impl RecoveryPlan {
         let lock = lock.transpose().map_err(command_error)?;
 
         let has_data = Location::DataDir(target.data_dir.clone()).has_data();
-        if is_rehearsal && has_data && !replaced.is_some_and(|input| input.lineage.is_rehearsal) {
-            return bad_args(
-                "--rehearsal needs a --data-dir of its own, and this one has a member",
-            );
+        let has_real_member =
+            has_data && !replaced.is_some_and(|old| old.candidate.lineage.is_copy());
+        if let Some(flag) = copy_flag(line).filter(|_| has_real_member) {
+            return bad_args(format!(
+                "--{flag} needs a --data-dir of its own, and this one has a member"
+            ));
         }
 
         let replaces_member = target.data_dir.join("member").exists();
         if replaces_member {
             check_replaceable(&target)?;
         } else {
-            bootstrap::check_no_member(&target).map_err(command_error)?;
+            bootstrap::check_no_member(&DataDirPaths::new(&target.data_dir))
+                .map_err(command_error)?;
+        }
+        if let Some(wal_dir) = &target.wal_dir {
+            wal_dir::check_reusable(wal_dir, &target.data_dir.join("member"))?;
         }
 
         let local = copies.last_in_data_dir(&target.data_dir);
         let identity = Identity::choose(line, copies, local, sockets.as_ref())?;
-        let revisions = Revisions::choose(line, copies, database)?;
+        let revisions = Revisions::choose(line, copies, database, now)?;
 
         // The revisions of such a copy are raised already, so its member would differ from the
         // first one.
         let is_further_member = identity.cluster.len() > 1 && revisions.is_given;
-        if is_further_member && copies.chosen.unserved_source().is_some() {
+        if is_further_member && copies.chosen.unserved_start().is_some() {
             return bad_args(format!(
                 "{} is the result of a recovery. Pass the copy that it was made from, which may now \
                  be its member.before-recovery-N",
@@ -115,12 +128,18 @@ impl RecoveryPlan {
             ));
         }
 
-        let mut source = describe_source(copies);
-        source.first_revision = Some(revisions.first);
-        source.epoch = Some(first_revision(revisions.now, revisions.highest_known).revision);
-        source.is_recovery = !is_rehearsal;
-        source.is_superseded = false;
-        source.is_earlier_on_purpose |= line.is_set("to");
+        let unserved = copies.chosen.unserved_start();
+        let mut source = copies.chosen.contents.epoch.last_served().clone();
+        if unserved.is_none() {
+            source.members = copies.members().iter().map(Member::describe).collect();
+        }
+
+        let start = EpochStart {
+            is_recovery: !is_copy,
+            is_earlier_on_purpose: line.is_set("to")
+                || unserved.is_some_and(|start| start.is_earlier_on_purpose),
+            ..EpochStart::restored(source, revisions.first, now, revisions.highest_known)
+        };
 
         // A new token gives the cluster new IDs, so returning members of the old cluster are not
         // mistaken for new ones.
@@ -134,10 +153,10 @@ impl RecoveryPlan {
             token,
             target,
             replaces_member,
-            is_rehearsal,
+            is_copy,
             sockets,
             users,
-            source,
+            start,
             revisions,
             _lock: lock,
         })
@@ -155,41 +174,60 @@ impl RecoveryPlan {
         };
 
         let lineage = Lineage {
-            source: Some(self.source.clone()),
+            epoch_start: Some(self.start.clone()),
             is_automatic: Some(self.identity.is_automatic),
-            is_rehearsal: self.is_rehearsal,
+            is_rehearsal: self.sockets.is_some(),
+            is_separate: self.is_copy,
             ..Lineage::default()
         };
 
+        let mut edits = self.users.edits();
+        edits.insert("alarm", without_space_alarms(&database)?);
+
         let data_dir = &self.target.data_dir;
-        if self.is_rehearsal && data_dir.exists() {
+        if self.sockets.is_some() && data_dir.exists() {
             entries::make_private(data_dir).map_err(FileError::at(data_dir))?;
         }
 
-        if !self.replaces_member {
-            options.restore_edited(&database, self.users.edits(), lineage, &self.target)?;
-            ownership::log_ownership(&self.target);
-            return Ok(None);
+        let existing_wal_dir = self.target.wal_dir.as_deref().filter(|dir| dir.exists());
+        let new_wal = existing_wal_dir.map(NewWal::create).transpose()?;
+        let wal_dir = new_wal.as_ref().map(NewWal::path).or_else(|| self.target.wal_dir.clone());
+
+        let member = data_dir.join("member");
+        let building = self.replaces_member.then(|| Temporary::dir_beside(&member));
+        let building = building.transpose().map_err(FileError::at(data_dir))?;
+
+        let written = building.as_ref().map_or(data_dir.as_path(), Temporary::path);
+        let paths = DataDirPaths { data_dir: written.to_owned(), wal_dir };
+        options.restore_edited(&database, edits, lineage, &paths)?;
+
+        if let Some(owner) = Owner::for_files_at(&member).filter(|_| self.replaces_member) {
+            owner.chown_recursive(written)?;
+        }
+        if let Some(new_wal) = &new_wal
+            && let Some(owner) = existing_wal_dir.and_then(Owner::for_files_at)
+        {
+            owner.chown_recursive(&new_wal.path())?;
         }
 
-        let building = Temporary::dir_beside(&data_dir.join("member"));
-        let building = building.map_err(FileError::at(data_dir))?;
+        temporary::uninterrupted(|| {
+            new_wal.iter().try_for_each(|wal| wal.move_old_aside(&member))?;
+            let kept =
+                self.replaces_member.then(|| replace_member(data_dir, written)).transpose()?;
+            new_wal.iter().try_for_each(NewWal::move_in)?;
 
-        let paths = DataDirPaths { data_dir: building.path().to_owned(), ..self.target.clone() };
-        options.restore_edited(&database, self.users.edits(), lineage, &paths)?;
-        if let Some(owner) = Owner::for_files_at(&data_dir.join("member")) {
-            owner.chown_recursive(building.path())?;
-        }
-
-        let kept = temporary::uninterrupted(|| replace_member(data_dir, building.path()))?;
-        ownership::log_ownership(&self.target);
-        Ok(Some(kept))
+            Ok(kept)
+        })
     }
 }
 
 impl Revisions {
-    fn choose(line: &CommandLine, copies: &Copies, database: &Path) -> CommandResult<Revisions> {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    fn choose(
+        line: &CommandLine,
+        copies: &Copies,
+        database: &Path,
+        now: Duration,
+    ) -> CommandResult<Revisions> {
         let highest_known = copies.all().map(RecoveryInput::highest_revision).max().unwrap_or(1);
 
         let database = Database::from_file(database).map_err(command_error)?;
@@ -209,28 +247,26 @@ impl Revisions {
 fn check_replaceable(target: &DataDirPaths) -> CommandResult {
     let member = target.data_dir.join("member");
 
-    match &target.wal_dir {
-        Some(path) if path.exists() => {
-            return Err(command_error(BootstrapError::WalDirExists { path: path.clone() }));
-        }
-        None if member.join("wal").is_symlink() => {
-            return bad_args("the log is in a directory of its own: name a new --wal-dir");
-        }
-        _ => {}
+    if target.wal_dir.is_none() && member.join("wal").is_symlink() {
+        return bad_args("the log is in a directory of its own: name that with --wal-dir");
     }
 
     replace::unused_backup_path(&member, "recovery").map_err(command_error)?;
     Ok(())
 }
 
-/// Describes the chosen copy, and the past of its cluster.
-fn describe_source(copies: &Copies) -> Source {
-    let chosen = &copies.chosen;
-    if let Some(source) = chosen.unserved_source() {
-        return source.clone();
-    }
+/// The flag that asks for a cluster beside the real one, if one does.
+pub(super) fn copy_flag(line: &CommandLine) -> Option<&'static str> {
+    ["rehearsal", "separate"].into_iter().find(|flag| line.bool(flag))
+}
 
-    let mut source = chosen.contents.source.clone();
-    source.members = copies.members().iter().map(Member::describe).collect();
-    source
+/// Drops the alarms about the disks of the old members. The new one raises its own, if it must.
+fn without_space_alarms(database: &Database) -> Result<BucketEdit, DatabaseError> {
+    let is_about_space = |key: &Bytes| {
+        let alarm = AlarmMember::decode(key.clone());
+        alarm.is_ok_and(|alarm| alarm.alarm == AlarmType::Nospace as i32)
+    };
+    let keys = database.rows("alarm")?.into_iter().map(|(key, _)| key);
+
+    Ok(BucketEdit { deletes: keys.filter(is_about_space).collect(), ..BucketEdit::default() })
 }

@@ -1,19 +1,20 @@
-//! What `recover` shows before it asks for confirmation: the copies, what each has that the chosen
-//! one lacks, and the plan.
+//! What `recover` shows before it asks for confirmation: the copy, what the recovery gives up, and
+//! the next step.
 
+use std::cmp::Ordering;
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use norn_command::table::render;
 use norn_go as go;
-use norn_membership::first_revision;
+use norn_membership::{first_revision, shell_path};
 
 use super::candidate::{self, Candidate, DataLoss};
+use super::contents::{Contents, Precision, Surplus};
 use super::copies::Copies;
 use super::input::RecoveryInput;
 use super::plan::{RecoveryPlan, Revisions};
-use super::selection::{Precision, Surplus};
-use super::users_choice::{GivenUp, UsersChoice};
+use super::users_choice::GivenUp;
 
 /// Clocks that are synchronized at all differ by less than this.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
@@ -55,57 +56,96 @@ pub(super) fn table(inputs: &[RecoveryInput]) -> String {
         add_line!(
             text,
             "Warning: {} has no WAL, so its last writes may be missing. If the member used \
-             --wal-dir, stop here, and link that directory: ln -sT WAL_DIR {}/wal",
+             --wal-dir, stop here, and link that directory: ln -sT WAL_DIR {}",
             location.path().display(),
-            location.member_dir().display()
+            shell_path(&location.member_dir().join("wal"))
         );
     }
     text
 }
 
 pub(super) fn plan(plan: &RecoveryPlan, copies: &Copies) -> String {
-    let mut text = "\n".to_owned();
+    let mut text = "\n1. The copy\n".to_owned();
     describe_choice(&mut text, plan, copies);
 
-    for other in &copies.named {
-        compare(&mut text, &copies.chosen, other, &format!("pass {}", other.selecting_flags()));
-    }
-    for other in copies.found.iter().filter(|other| has_surplus(other, &copies.chosen)) {
-        let how_to_choose = match other.backup() {
-            Some(_) => format!("pass {}", other.selecting_flags()),
-            None => "add it to the arguments".to_owned(),
-        };
-        compare(&mut text, &copies.chosen, other, &how_to_choose);
-    }
-    for argument in &copies.unusable {
-        add_line!(text, "Warning: {argument} is not usable, and may hold later writes.");
-    }
-    if let Some(backup) = copies.chosen.backup() {
-        backup.notes.iter().for_each(|note| add_line!(text, "{note}"));
-    }
-    describe_users(&mut text, &plan.users);
+    text += "\n2. What this recovery gives up\n";
+    describe_loss(&mut text, plan, copies);
 
-    text.push('\n');
+    text += "\n3. The next step\n";
     describe_new_cluster(&mut text, plan, copies);
     text
 }
 
-fn describe_users(text: &mut String, users: &UsersChoice) {
-    if let Some(label) = &users.taken_from {
+/// What each of two copies that cannot be ordered has, and the other lacks.
+pub(super) fn differences(one: &RecoveryInput, other: &RecoveryInput) -> String {
+    let mut text = String::new();
+
+    for (own, other) in [(one, other), (other, one)] {
+        let surplus = own.contents.surplus_over(&other.contents);
+        if surplus.writes > 0 {
+            add_line!(text, "{} lacks {}.", other.label(), describe_writes(surplus, own, other));
+        }
+        if surplus.in_gaps > 0 {
+            let writes = count(surplus.in_gaps);
+            add_line!(text, "Damage has removed up to {writes} from {}.", other.label());
+        }
+    }
+    text
+}
+
+pub(super) fn why_unordered(one: &Contents, other: &Contents) -> &'static str {
+    match one.epoch.last_served().fork(other.epoch.last_served()).map(|fork| fork.order()) {
+        None if one.is_related_to(other) => "no record connects their clusters",
+        None => "they belong to different clusters, and have no write in common",
+        Some(None) => "their clusters have parted, and one was forced at an unknown time",
+        Some(Some(Ordering::Equal)) => "each has writes that the other lacks",
+        Some(Some(_)) => "the later cluster was restored beside the other, and may be for staging",
+    }
+}
+
+/// Names the chosen copy, and what the other ones lack.
+fn describe_choice(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
+    let chosen = &copies.chosen;
+
+    match copies.others().any(|other| is_given_up(other, chosen)) {
+        true => add_line!(text, "The copy that is used is {}.", chosen.label()),
+        false => add_line!(text, "{} is the most recent copy.", chosen.candidate.path.display()),
+    }
+
+    for other in &copies.named {
+        let path = other.label();
+        let lacking = chosen.contents.surplus_over(&other.contents);
+
+        if lacking.writes > 0 {
+            let writes = count_writes(lacking);
+            add_line!(text, "{path} lacks {writes} after revision {}.", lacking.after);
+        }
+        if lacking.in_gaps > 0 {
+            add_line!(text, "Damage has removed up to {} from {path}.", count(lacking.in_gaps));
+        }
+        if lacking.is_empty() && !has_surplus(other, chosen) {
+            add_line!(text, "{path} has the same keys.");
+        }
+    }
+
+    let is_later = |other: &&RecoveryInput| has_later_epoch(other, chosen);
+    let later = copies.named.iter().find(is_later).filter(|_| !plan.start.is_earlier_on_purpose);
+    if let Some(later) = later {
+        add_line!(
+            text,
+            "Warning: an earlier recovery has replaced this copy's cluster with that of {}. Unless \
+             that recovery was a mistake, pass {}.",
+            later.label(),
+            later.selecting_flags()
+        );
+    }
+
+    if let Some(label) = &plan.users.taken_from {
         add_line!(
             text,
             "{label} has newer users and roles, so the new cluster gets those: {}. --old-users gives \
              these changes up.",
-            users.changes.join(", ")
-        );
-    }
-
-    for GivenUp { label, changes } in &users.given_up {
-        add_line!(
-            text,
-            "GIVEN UP: the users and roles of {label}, where {}. Repeat any revocation before \
-             clients connect.",
-            changes.join(", ")
+            plan.users.changes.join(", ")
         );
     }
 }
@@ -114,76 +154,58 @@ fn has_surplus(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
     !other.contents.surplus_over(&chosen.contents).is_empty()
 }
 
-/// Whether the cluster of `other` was made from that of `chosen`, and has taken writes.
-fn has_replaced(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
-    let own = &other.contents.source;
-    let cluster = chosen.contents.source.cluster.filter(|cluster| Some(*cluster) != own.cluster);
-    let is_descendant =
-        cluster.is_some() && own.ancestors().any(|source| source.cluster == cluster);
-
-    is_descendant && has_surplus(other, chosen)
+/// Whether `other` has further writes, and is not from an earlier epoch.
+fn is_given_up(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
+    has_surplus(other, chosen) && !has_later_epoch(chosen, other)
 }
 
-/// Names the chosen copy, and the writes that may exist although no copy has them.
-fn describe_choice(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
+/// Whether the cluster of `one` has taken the place of that of `other`.
+fn has_later_epoch(one: &RecoveryInput, other: &RecoveryInput) -> bool {
+    let fork = one.contents.epoch.last_served().fork(other.contents.epoch.last_served());
+    fork.is_some_and(|fork| fork.order() == Some(Ordering::Greater) && fork.own.is_replacement())
+}
+
+/// Names the writes that the new cluster lacks, whether or not a copy has them.
+fn describe_loss(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
     let chosen = &copies.chosen;
-    let path = chosen.candidate.path.display();
+    describe_unseen_loss(text, copies);
 
-    let lacks_writes = copies.others().any(|other| has_surplus(other, chosen));
-    let mut verdict = match lacks_writes {
-        true => format!("The copy that is used is {}. ", chosen.label()),
-        false => format!("{path} is the most recent copy. "),
-    };
+    for other in &copies.named {
+        compare(text, "GIVEN UP:", chosen, other, &format!("pass {}", other.selecting_flags()));
+    }
+    for other in copies.found.iter().filter(|other| has_surplus(other, chosen)) {
+        let how_to_choose = match other.backup() {
+            Some(_) => format!("pass {}", other.selecting_flags()),
+            None => format!("add it to the arguments, and pass {}", other.selecting_flags()),
+        };
+        let is_earlier = has_later_epoch(chosen, other);
+        let verdict = if is_earlier { "An earlier recovery has left out" } else { "GIVEN UP:" };
 
-    let loss = unseen_loss(copies);
-    verdict += &match (chosen.salvaged(), &loss) {
-        (Some(salvaged), _) => format!("It is damaged, and is salvaged.\n{}", salvaged.report),
-        (None, DataLoss::Nothing) if lacks_writes => "It lacks writes of other copies.".to_owned(),
-        (None, DataLoss::Nothing) if chosen.lineage.source.is_some() => {
-            "No write of its own cluster is lost, if what is named here is as its member left it."
-                .to_owned()
-        }
-        (None, DataLoss::Nothing) => {
-            "No acknowledged write is lost, if what is named here is as its member left it."
-                .to_owned()
-        }
-        (None, DataLoss::Possible(gone)) => format!(
-            "Writes may be lost: {} formed a quorum without these copies. Also pass their data \
-             directories, if they still exist.",
-            gone.join(" and ")
-        ),
-        (None, DataLoss::SinceSnapshot) => {
-            let revision = chosen.unserved_source().unwrap_or(&chosen.contents.source).revision;
-            format!("Everything after revision {revision} is lost.")
-        }
-    };
-    add_line!(text, "{}", verdict.trim_end());
+        compare(text, verdict, chosen, other, &how_to_choose);
+    }
 
-    if chosen.lineage.source.is_some() {
+    for GivenUp { label, changes } in &plan.users.given_up {
         add_line!(
             text,
-            "This cluster was itself restored or recovered. Copies from before that may hold writes \
-             that it never had."
+            "GIVEN UP: the users and roles of {label}, where {}. Repeat any revocation before \
+             clients connect.",
+            changes.join(", ")
         );
     }
 
-    let later = copies.named.iter().find(|other| has_replaced(other, chosen));
-    if let Some(later) = later.filter(|_| !plan.source.is_earlier_on_purpose) {
-        add_line!(
-            text,
-            "Warning: an earlier recovery has replaced this copy's cluster with that of {}, which has \
-             further writes. Unless that recovery was a mistake, pass {}.",
-            later.label(),
-            later.selecting_flags()
-        );
+    if let Some(backup) = chosen.backup() {
+        backup.notes.iter().for_each(|note| add_line!(text, "{note}"));
     }
-    if let Some(successor) = &chosen.lineage.successor {
+    if let Some(successor) = &chosen.candidate.lineage.successor {
         add_line!(
             text,
             "Cluster {:x} has taken the place of this copy's. Its writes are given up, and its \
              members will stop. To see those writes, add a copy of its data to the arguments.",
             successor.cluster
         );
+    }
+    for argument in &copies.unusable {
+        add_line!(text, "Warning: {argument} is not usable, and may hold later writes.");
     }
     if !copies.all().any(|input| input.backup().is_some()) {
         add_line!(
@@ -194,11 +216,39 @@ fn describe_choice(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
     }
 }
 
+/// Names the writes that may exist although no copy has them.
+fn describe_unseen_loss(text: &mut String, copies: &Copies) {
+    let chosen = &copies.chosen;
+    if let Some(salvaged) = chosen.salvaged() {
+        let report = salvaged.report.to_string();
+        return add_line!(text, "The copy is damaged, and is salvaged.\n{}", report.trim_end());
+    }
+
+    let condition = "if what is named here is as its member left it";
+    match unseen_loss(copies) {
+        DataLoss::Nothing if copies.others().any(|other| is_given_up(other, chosen)) => {}
+        DataLoss::Nothing if chosen.contents.epoch.start.is_some() => {
+            add_line!(text, "No write of its own cluster is lost, {condition}.");
+        }
+        DataLoss::Nothing => add_line!(text, "No acknowledged write is lost, {condition}."),
+        DataLoss::Possible(gone) => add_line!(
+            text,
+            "Writes may be lost: {} formed a quorum without these copies. Also pass their data \
+             directories, if they still exist.",
+            gone.join(" and ")
+        ),
+        DataLoss::SinceSnapshot => {
+            let revision = chosen.contents.epoch.last_served().revision;
+            add_line!(text, "Everything after revision {revision} is lost.");
+        }
+    }
+}
+
 /// Whether the cluster of the chosen copy may have acknowledged writes that no copy has.
 fn unseen_loss(copies: &Copies) -> DataLoss {
     let chosen = &copies.chosen;
     let cluster_of = |input: &RecoveryInput| {
-        let is_intact = input.salvaged().is_none() && input.unserved_source().is_none();
+        let is_intact = input.salvaged().is_none() && input.unserved_start().is_none();
         input.candidate.member.filter(|_| is_intact).map(|own| own.cluster_id)
     };
     if cluster_of(chosen).is_none() {
@@ -213,42 +263,39 @@ fn unseen_loss(copies: &Copies) -> DataLoss {
     candidate::loss_without_others(&chosen.candidate, &members)
 }
 
-/// Says what the chosen copy and another have that the other one lacks.
-fn compare(text: &mut String, chosen: &RecoveryInput, other: &RecoveryInput, how_to_choose: &str) {
-    let path = other.label();
-    let lacking = chosen.contents.surplus_over(&other.contents);
-    let surplus = other.contents.surplus_over(&chosen.contents);
+/// Counts the writes that only `own` has, and names some of their keys.
+fn describe_writes(surplus: Surplus, own: &RecoveryInput, other: &RecoveryInput) -> String {
     let after = surplus.after;
+    let keys = own.contents.history.keys_missing_in(&other.contents.history, after);
+    let keys: Vec<String> = keys.iter().map(|key| go::quote(key)).collect();
 
-    if lacking.writes > 0 {
-        add_line!(text, "{path} lacks {} after revision {after}.", count_writes(lacking));
+    let mut text = format!("{} after revision {after} in {}", count_writes(surplus), own.label());
+    if !keys.is_empty() {
+        text += &format!(", such as to {}", keys.join(", "));
     }
+    text
+}
+
+/// Says what `other` has that the chosen copy lacks. `verdict` begins the line about its writes.
+fn compare(
+    text: &mut String,
+    verdict: &str,
+    chosen: &RecoveryInput,
+    other: &RecoveryInput,
+    how_to_choose: &str,
+) {
+    let path = other.label();
+    let surplus = other.contents.surplus_over(&chosen.contents);
 
     if surplus.writes > 0 {
-        let keys = other.contents.history.keys_missing_in(&chosen.contents.history, after);
-        let keys: Vec<String> = keys.iter().map(|key| go::quote(key)).collect();
-        let examples = if keys.is_empty() {
-            String::new()
-        } else {
-            format!(", such as to {}", keys.join(", "))
-        };
+        let writes = describe_writes(surplus, other, chosen);
+        add_line!(text, "{verdict} {writes}. To keep that copy instead, {how_to_choose}.");
 
-        add_line!(
-            text,
-            "GIVEN UP: {} after revision {after} in {path}{examples}. To keep that copy instead, \
-             {how_to_choose}.",
-            count_writes(surplus)
-        );
         if let Some(salvaged) = other.salvaged() {
             add_line!(text, "{path} has later revisions, but is damaged.\n{}", salvaged.report);
         }
-    } else if lacking.is_empty() && surplus.is_empty() {
-        add_line!(text, "{path} has the same writes.");
     }
 
-    if lacking.in_gaps > 0 {
-        add_line!(text, "Damage has removed up to {} from {path}.", count(lacking.in_gaps));
-    }
     if surplus.in_gaps > 0 {
         add_line!(
             text,
@@ -259,7 +306,8 @@ fn compare(text: &mut String, chosen: &RecoveryInput, other: &RecoveryInput, how
     }
 
     let unexplained = other.contents.history.count_unexplained_keys(&chosen.contents.history);
-    if unexplained > 0 && surplus.is_empty() {
+    let is_same_epoch = other.contents.is_same_epoch(&chosen.contents);
+    if unexplained > 0 && surplus.is_empty() && is_same_epoch {
         add_line!(
             text,
             "Warning: a compaction hides whether keys of {path} were deleted later, or were lost in \
@@ -288,10 +336,10 @@ fn compare(text: &mut String, chosen: &RecoveryInput, other: &RecoveryInput, how
 /// lags behind writes to its files too, so this is no proof.
 fn may_hide_later_writes(chosen: &RecoveryInput, other: &RecoveryInput) -> bool {
     let (own, theirs) = (&chosen.contents, &other.contents);
-    let is_hidden = theirs.source.revision < own.history.compacted();
+    let is_hidden = theirs.epoch.revision < own.history.compacted();
     let times = chosen.modified.zip(other.modified);
 
-    is_hidden && own.is_same_cluster(theirs) && times.is_some_and(|(own, theirs)| own < theirs)
+    is_hidden && own.is_same_epoch(theirs) && times.is_some_and(|(own, theirs)| own < theirs)
 }
 
 fn count_writes(surplus: Surplus) -> String {
@@ -319,15 +367,16 @@ fn describe_new_cluster(text: &mut String, plan: &RecoveryPlan, copies: &Copies)
         identity.name,
         identity.urls.join(","),
         if copies.chosen.salvaged().is_some() { "the salvaged" } else { "all" },
-        plan.source.revision
+        plan.start.source.revision
     );
 
     let newest = copies.all().filter_map(|input| input.modified).max();
     describe_revisions(text, &plan.revisions, newest);
 
-    let takes_a_url = identity.cluster.values().any(|urls| plan.source.is_replaced_at(urls));
-    if plan.is_rehearsal {
-        add_line!(text, "It is a rehearsal, and never stops another cluster.");
+    let takes_a_url = identity.cluster.values().any(|urls| plan.start.source.had_member_at(urls));
+    if plan.is_copy {
+        let kind = if plan.sockets.is_some() { "rehearsal" } else { "separate cluster" };
+        add_line!(text, "It is a {kind}, and never stops another cluster.");
     } else if takes_a_url {
         add_line!(
             text,
@@ -337,22 +386,29 @@ fn describe_new_cluster(text: &mut String, plan: &RecoveryPlan, copies: &Copies)
     } else {
         add_line!(
             text,
-            "It has no peer URL of the old members that its copy knows, so they will NOT stop for it. \
-             Fence them."
+            "It has no peer URL of the old members that its copy knows, so they may NOT stop for it. \
+             Fence them. If it is to run beside them as a separate cluster, such as for staging, \
+             pass --separate instead."
         );
     }
 
-    // Only a member's directory has the records that could connect it.
     let is_stranger = |other: &&RecoveryInput| {
-        let source = &other.contents.source;
-        source.member.is_some() && source.fork(&plan.source).is_none()
+        let epoch = &other.contents.epoch;
+        epoch.member.is_some() && epoch.fork(&plan.start.source).is_none()
     };
-    for stranger in copies.named.iter().filter(is_stranger).filter(|_| !plan.is_rehearsal) {
+    for stranger in copies.named.iter().filter(is_stranger).filter(|_| !plan.is_copy) {
         add_line!(
             text,
             "Warning: no record connects the cluster of {} with this copy, so its members will NOT \
              stop. Move their data aside before you start them again.",
             stranger.label()
+        );
+    }
+
+    if !plan.is_copy {
+        add_line!(
+            text,
+            "A lock that was released after the copy returns. Restart the holders of locks."
         );
     }
 

@@ -74,5 +74,7 @@ impl UsersChoice {
 fn is_relative(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
     let is_fresh = other.contents.history.is_empty() && !chosen.contents.history.is_empty();
 
-    !is_fresh && !other.lineage.is_rehearsal && other.contents.is_related_to(&chosen.contents)
+    !is_fresh
+        && !other.candidate.lineage.is_copy()
+        && other.contents.is_related_to(&chosen.contents)
 }

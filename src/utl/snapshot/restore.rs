@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::TryFromIntError;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use norn_membership::{Lineage, Source, first_revision};
+use norn_membership::{Epoch, EpochStart, Lineage};
 use norn_mvcc::Revision;
-use norn_node::{Member, Members};
+use norn_node::{Member, Members, lineage_of_database};
 use norn_storage::bbolt::BoltError;
 
 use crate::bbolt::{BucketEdit, Database, DatabaseError};
@@ -64,50 +64,38 @@ impl RestoreOptions<'_> {
         from: &Database,
         to: &DataDirPaths,
     ) -> Result<RestoredMember, RestoreError> {
-        let mut source = Source {
+        self.restore_at(from, to, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+    }
+
+    /// Like [`RestoreOptions::restore`], at the Unix time `now`.
+    ///
+    /// # Errors
+    /// As for [`RestoreOptions::restore`].
+    pub fn restore_at(
+        &self,
+        from: &Database,
+        to: &DataDirPaths,
+        now: Duration,
+    ) -> Result<RestoredMember, RestoreError> {
+        let source = Epoch {
             members: from.members()?.iter().map(Member::describe).collect(),
             revision: last_revision(from)?,
-            ..Source::default()
+            ..lineage_of_database(&from.reader)?.unwrap_or_default().epoch()
         };
 
         let first = source.revision.saturating_add_unsigned(self.bump_revision);
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        source.first_revision = Some(first);
-        source.epoch = Some(first_revision(now, source.revision).revision);
+        let epoch_start = Some(EpochStart::restored(source, first, now, 0));
 
-        self.restore_copy(from, source, to)
+        self.restore_edited(
+            from,
+            BTreeMap::new(),
+            Lineage { epoch_start, ..Lineage::default() },
+            to,
+        )
     }
 
-    /// Like [`RestoreOptions::restore`], for a database whose `source` is known, because it was
-    /// exported from a member's directory.
-    ///
-    /// # Errors
-    /// As for [`RestoreOptions::restore`].
-    pub(crate) fn restore_copy(
-        &self,
-        from: &Database,
-        source: Source,
-        to: &DataDirPaths,
-    ) -> Result<RestoredMember, RestoreError> {
-        let lineage = Lineage { source: Some(source), ..Lineage::default() };
-
-        self.restore_with(from, lineage, to)
-    }
-
-    /// Restores a copy with the whole record of the new cluster. Its cluster ID is filled in.
-    ///
-    /// # Errors
-    /// As for [`RestoreOptions::restore`].
-    pub fn restore_with(
-        &self,
-        from: &Database,
-        lineage: Lineage,
-        to: &DataDirPaths,
-    ) -> Result<RestoredMember, RestoreError> {
-        self.restore_edited(from, BTreeMap::new(), lineage, to)
-    }
-
-    /// Like [`RestoreOptions::restore_with`], with `edits` to buckets that a restore leaves alone.
+    /// Restores a copy with the record of the new cluster, whose ID is filled in, and with `edits`
+    /// to buckets that a restore leaves alone.
     pub(crate) fn restore_edited(
         &self,
         from: &Database,
@@ -187,7 +175,7 @@ fn conf_state_json(members: &Members) -> String {
 ///
 /// # Errors
 /// The database is damaged.
-pub(crate) fn last_revision(database: &Database) -> Result<i64, BoltError> {
+pub fn last_revision(database: &Database) -> Result<i64, BoltError> {
     let Some(bucket) = database.reader.bucket(b"key")? else { return Ok(1) };
     let mut last = 1;
     database.reader.scan(&bucket, &[], &mut |key, _| {

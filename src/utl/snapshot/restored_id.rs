@@ -7,7 +7,7 @@
 
 use std::ops::ControlFlow;
 
-use norn_node::{Member, cluster_id};
+use norn_node::{HISTORY_BUCKET, Member, cluster_id};
 use norn_storage::bbolt::BoltError;
 use sha2::{Digest as _, Sha256};
 
@@ -49,6 +49,11 @@ fn hash_contents(snapshot: &Database, hash: &mut Sha256) -> Result<(), BoltError
         hash.update(bytes);
     };
     for (name, bucket) in snapshot.reader.buckets()? {
+        // Snapshots of two members with the same data differ in this bucket.
+        if name == HISTORY_BUCKET {
+            continue;
+        }
+
         add(&name);
         snapshot.reader.scan(&bucket, &[], &mut |key, value| {
             add(key);

@@ -254,7 +254,7 @@ async fn restored_member_starts_after_a_forced_start_without_an_election() {
 }
 
 #[tokio::test]
-async fn recover_does_not_silently_prefer_a_snapshot_from_before_a_restore() {
+async fn recover_prefers_a_restore_and_names_the_writes_that_it_lacks() {
     let (mut server, backup) = stopped_server().await;
     let dir = server.data_dir();
     let new = server.dir().join("new");
@@ -282,13 +282,13 @@ async fn recover_does_not_silently_prefer_a_snapshot_from_before_a_restore() {
     server.wait_ready();
     fill(&server.client(), 1).await;
     server.terminate();
-    assert!(recover(&dir).stdout.contains("GIVEN UP: 1 write after revision 4 in"));
+    assert!(recover(&dir).stdout.contains("GIVEN UP: 20 writes after revision 4 in"));
 
     let unattended = nornutl(&["recover", path_str(&dir), path_str(&later), "--yes"]);
     assert!(!unattended.status.success() && unattended.stderr.contains("--use"), "{unattended:?}");
 
     fs::remove_dir_all(dir.join("member/wal")).unwrap();
-    assert!(recover(&dir).stdout.contains("has later revisions, but is damaged"));
+    assert!(recover(&dir).stdout.contains("The copy is damaged, and is salvaged"));
 }
 
 #[tokio::test]

@@ -13,14 +13,14 @@ use super::site::{Mode, Site};
 use super::two_clusters::restore;
 
 /// Starts a cluster of one member, and stops its writer.
-fn single_member() -> Site {
+pub(super) fn single_member() -> Site {
     let mut site = Site::prepare(Mode::Join, 1, Duration::ZERO);
     site.bootstrap();
     site.writer.stop();
     site
 }
 
-fn wait_until_superseded(site: &Site, host: usize) {
+pub(super) fn wait_until_superseded(site: &Site, host: usize) {
     let has_stopped =
         |advice: &norn_membership::Advice| advice.finding.contains("has taken the place");
     until("the old member to stop", || site.hosts[host].advice().filter(has_stopped));
@@ -207,7 +207,15 @@ fn copy_that_a_recovery_has_replaced_is_not_chosen_without_a_warning() {
     site.hosts[0].start();
     site.shell.sh("nornctl put k current");
 
-    let output = site.recover(0, "/var/lib/norn/data /var/lib/norn/data/member.before-recovery-1");
+    site.hosts[0].stop();
+    let data_dir = site.hosts[0].data_dir().display().to_string();
+    let both = format!("{data_dir} {data_dir}/member.before-recovery-1");
+
+    let plan = site.run(&format!("nornutl recover {both}")).stdout;
+    assert!(plan.contains(&format!("{data_dir} is the most recent copy")), "{plan}");
+    assert!(plan.contains("GIVEN UP: 2 writes after"), "{plan}");
+
+    let output = site.recover(0, &format!("{both} --use {data_dir}/member.before-recovery-1"));
     assert!(output.contains("Unless that recovery was a mistake, pass --use"), "{output}");
 }
 
@@ -236,7 +244,7 @@ fn rollback_is_found_by_a_later_term_with_fewer_revisions() {
     site.hosts[0].stop();
 
     let refused = site.run(&format!("nornutl recover before.db {} --yes", data_dir.display()));
-    assert!(!refused.status.success() && refused.stdout.contains("GIVEN UP"), "{refused:#?}");
+    assert!(refused.stderr.contains("each has writes that the other lacks"), "{refused:#?}");
 }
 
 #[test]

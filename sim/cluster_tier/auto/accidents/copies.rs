@@ -112,8 +112,15 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
     site.heal();
 
     let is_running = |host: &Host| !site.deployment.pod(*host).is_superseded;
+
+    // Production's clients may reach a copy only at the URL of a member.
+    let reporters = match place {
+        Elsewhere => Vec::new(),
+        ElsewhereWithList => vec![rehearsal],
+        AtMemberUrl | AtMemberUrlBehindFirewall => vec![rehearsal, production],
+    };
     let began = world::now();
-    while place != Elsewhere && !both_report(site, production, rehearsal).await {
+    while !all_report(site, &reporters).await {
         if !others.iter().all(is_running) {
             break;
         }
@@ -124,7 +131,8 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
     }
     site.observe(UNDISTURBED, "the members keep running", || others.iter().all(is_running)).await?;
 
-    if place == Elsewhere && !has_reported && reports_split(&site.deployment, production).await {
+    let must_be_silent = !has_reported && !reporters.contains(&production);
+    if must_be_silent && reports_split(&site.deployment, production).await {
         return Err(Failure::new(UNDISTURBED, "the cluster reports a split".to_owned()));
     }
 
@@ -133,8 +141,13 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
     Ok(())
 }
 
-async fn both_report(site: &Site, one: u64, other: u64) -> bool {
-    reports_split(&site.deployment, one).await && reports_split(&site.deployment, other).await
+async fn all_report(site: &Site, clusters: &[u64]) -> bool {
+    for cluster in clusters {
+        if !reports_split(&site.deployment, *cluster).await {
+            return false;
+        }
+    }
+    true
 }
 
 /// A copy of a running member is started: with that member's flags, or as a new member.

@@ -218,8 +218,10 @@ pub(super) async fn watch_for_silent_splits(deployment: Rc<Deployment>) {
 
         let mut silent = BTreeSet::new();
         for pair in linked_clusters(&deployment) {
+            // A rehearsal that only lists the members of production is no concern of theirs.
+            let is_rehearsal = deployment.rehearsals.borrow().contains(&pair.0);
             if !reports_split(&deployment, pair.0).await
-                || !reports_split(&deployment, pair.1).await
+                || !(is_rehearsal || reports_split(&deployment, pair.1).await)
             {
                 silent.insert(pair);
             }

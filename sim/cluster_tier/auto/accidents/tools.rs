@@ -1,19 +1,21 @@
 //! What `nornutl` does to a stopped member's disk, and what `nornctl` reads from a running one.
 
 use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::Path;
 use std::time::Duration;
 
 use madsim::time::timeout;
 use norn_files::DataDirPaths;
-use norn_membership::{Advice, Lineage, Source, first_revision};
+use norn_membership::{Advice, first_revision};
 use norn_server::platform::runtime::net::{Stream, address};
 use norn_server::platform::runtime::simulated::Host;
 use norn_storage::MemDisk;
 use norn_utl::bbolt::Database;
 use norn_utl::data_dir::offline_member::EntryScope;
 use norn_utl::data_dir::source::SourceDatabase;
-use norn_utl::recovery::Candidate;
-use norn_utl::snapshot::restore::RestoreOptions;
+use norn_utl::recovery;
+use norn_utl::snapshot::restore::{RestoreOptions, last_revision};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::cluster_tier::auto::deployment::Entry;
@@ -27,7 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) enum Tool {
     /// `nornutl recover` on the directory.
     Recover,
-    /// The same, with `--rehearsal`.
+    /// The same, with `--separate`.
     Rehearse,
     /// `nornutl snapshot restore` on a snapshot of it, with the flags that `nornbackup` prints.
     Restore,
@@ -46,40 +48,21 @@ pub(super) fn new_cluster(
     // The tool is another process. With tiny knobs, it would fill its WAL a few bytes at a time.
     let _production = norn_knobs::randomize(0, 0);
 
-    let convert = || -> Result<MemDisk, Box<dyn std::error::Error>> {
+    let new = NewCluster { name, members, token, now };
+    let convert = || -> Result<MemDisk, Box<dyn Error>> {
         let scratch = tempfile::tempdir()?;
-        let old = scratch.path().join("old");
-        let new = scratch.path().join("new");
-        norn_files::copy_to_dir(from, &old)?;
+        let old_dir = scratch.path().join("old");
+        let new_dir = scratch.path().join("new");
+        norn_files::copy_to_dir(from, &old_dir)?;
 
-        let exported = SourceDatabase::from_path(&old, EntryScope::All, Duration::ZERO)?;
-        let database = Database::from_file(&exported.path)?;
-
-        let mut source = Candidate::from_path(&old, Duration::ZERO)?.source();
-        if tool == Tool::Restore {
-            source = as_in_snapshot(source);
+        match tool {
+            Tool::Recover => new.recover(&old_dir, &new_dir, &[])?,
+            Tool::Rehearse => new.recover(&old_dir, &new_dir, &["--separate"])?,
+            Tool::Restore => new.restore(&old_dir, &new_dir)?,
         }
 
-        let first = first_revision(now, source.revision).revision;
-        let bump_revision = u64::try_from(first - source.revision)?;
-        source.first_revision = Some(first);
-        source.epoch = Some(first);
-        source.is_recovery = tool == Tool::Recover;
-
-        let lineage = Lineage {
-            source: Some(source),
-            is_rehearsal: tool == Tool::Rehearse,
-            ..Lineage::default()
-        };
-
-        let urls = members.iter().map(|entry| (entry.name.clone(), vec![entry.url()]));
-        let cluster: BTreeMap<String, Vec<String>> = urls.collect();
-        let options =
-            RestoreOptions { name, cluster: &cluster, token, bump_revision, mark_compacted: true };
-        options.restore_with(&database, lineage, &DataDirPaths::new(&new))?;
-
         let mut disk = MemDisk::new();
-        copy_to_disk(&new, "", &mut disk)?;
+        copy_to_disk(&new_dir, "", &mut disk)?;
         Ok(disk)
     };
 
@@ -87,9 +70,49 @@ pub(super) fn new_cluster(
         .map_err(|error| Failure::new("A member's directory can be recovered.", error.to_string()))
 }
 
-/// The part of a directory's description that a snapshot has too.
-fn as_in_snapshot(directory: Source) -> Source {
-    Source { members: directory.members, revision: directory.revision, ..Source::default() }
+struct NewCluster<'a> {
+    name: &'a str,
+    members: &'a [Entry],
+    token: &'a str,
+    now: Duration,
+}
+
+impl NewCluster<'_> {
+    /// Runs the product's own command, with its comparison and its plan.
+    fn recover(&self, from: &Path, to: &Path, flags: &[&str]) -> Result<(), Box<dyn Error>> {
+        let entry = |entry: &Entry| format!("{}={}", entry.name, entry.url());
+        let list: Vec<String> = self.members.iter().map(entry).collect();
+
+        let mut words = vec![
+            from.display().to_string(),
+            "--yes".to_owned(),
+            format!("--data-dir={}", to.display()),
+            format!("--name={}", self.name),
+            format!("--initial-cluster={}", list.join(",")),
+            format!("--initial-cluster-token={}", self.token),
+        ];
+        words.extend(flags.iter().map(|flag| (*flag).to_owned()));
+
+        Ok(recovery::run_silently(&words, self.now).map_err(|error| error.message)?)
+    }
+
+    fn restore(&self, from: &Path, to: &Path) -> Result<(), Box<dyn Error>> {
+        let exported = SourceDatabase::from_path(from, EntryScope::All, Duration::ZERO)?;
+        let database = Database::from_file(&exported.path)?;
+
+        let last = last_revision(&database)?;
+        let urls = self.members.iter().map(|entry| (entry.name.clone(), vec![entry.url()]));
+        let options = RestoreOptions {
+            name: self.name,
+            cluster: &urls.collect::<BTreeMap<_, _>>(),
+            token: self.token,
+            bump_revision: u64::try_from(first_revision(self.now, last).revision - last)?,
+            mark_compacted: true,
+        };
+
+        options.restore_at(&database, &DataDirPaths::new(to), self.now)?;
+        Ok(())
+    }
 }
 
 /// The advice of the process on a machine. `None`: all is well, or it does not respond.

@@ -15,6 +15,7 @@ use super::output::{Content, Format, Layout, Outline, Output, Runs};
 use crate::Reader;
 use crate::auth::FIRST_REVISION;
 use crate::backend::{Backend, BackendError};
+use crate::snapshot::history::{HISTORY_BUCKET, HISTORY_KEY};
 use crate::state::State;
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 
@@ -61,6 +62,7 @@ impl<O: Output> Encoder<O> {
     pub(super) fn begin<R: Reader>(
         state: &State<R>,
         format: Format,
+        history: Option<&Bytes>,
     ) -> Result<Encoder<O>, BoltError> {
         let mut output = O::new(format);
 
@@ -74,6 +76,12 @@ impl<O: Output> Encoder<O> {
             for (key, value) in rows {
                 output.add_row(TableRecord { table, key, value: Some(value) })?;
             }
+        }
+
+        if let Some(record) = history {
+            let key = Bytes::from_static(HISTORY_KEY);
+            output.begin_bucket(HISTORY_BUCKET)?;
+            output.add_row(TableRecord { table: Table::Meta, key, value: Some(record.clone()) })?;
         }
         output.begin_bucket(bucket_name(Table::Lease))?;
 

@@ -78,9 +78,10 @@ impl ExportJob {
         request: Request,
         file: FileName,
         format: Format,
+        history: Option<&Bytes>,
     ) -> Result<ExportJob, BoltError> {
         let stage = if request.in_parts {
-            Stage::Measuring(Box::new(Encoder::begin(state, format)?))
+            Stage::Measuring(Box::new(Encoder::begin(state, format, history)?))
         } else {
             create_file(turn, work, &file, state.backend.log.size_in_use())
         };
@@ -94,7 +95,7 @@ impl ExportJob {
             dead_bytes_at_start: state.backend.log.dead_bytes(),
             file,
             stage,
-            content: Encoder::begin(state, format)?,
+            content: Encoder::begin(state, format, history)?,
             unwritten_ends: VecDeque::new(),
             has_lacked_space: false,
         })

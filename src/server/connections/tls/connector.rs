@@ -72,6 +72,11 @@ impl Files {
 }
 
 impl PeerTlsConnector {
+    /// Makes a connector whose handshakes name no cluster.
+    pub(crate) fn without_cluster_claim(&self) -> PeerTlsConnector {
+        PeerTlsConnector { cluster: Arc::default(), ..self.clone() }
+    }
+
     /// Creates a connector, and checks the files that the options name.
     ///
     /// # Errors

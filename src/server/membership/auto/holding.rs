@@ -10,6 +10,7 @@ use super::Applicant;
 use crate::config::MemberConfig;
 use crate::connections::dialer::{Dialer, RESPONSE_TIMEOUT};
 use crate::membership::protocol::{self, Origin, Report, Sender};
+use crate::membership::report;
 use crate::membership::survey::{Survey, data_of, own_urls};
 use crate::platform::runtime::time;
 
@@ -32,9 +33,9 @@ impl NewCluster {
     /// Prepares a survey of the list, and of the members that this cluster replaces.
     pub(crate) fn survey<'a>(&self, config: &'a MemberConfig, dialer: &'a Dialer) -> Survey<'a> {
         let mut survey = Survey::of_list(config, dialer);
-        if let Some(source) = self.report.source() {
-            survey.origin = source.cluster.map(Origin::of_cluster);
-            survey.add_replaced_members(source);
+        if let Some(start) = &self.report.details.epoch_start {
+            survey.origin = start.source.cluster.map(Origin::of_cluster);
+            survey.add_replaced_members(start);
         }
 
         survey
@@ -161,6 +162,28 @@ impl Applicant {
         }
     }
 
+    /// Responds to queries that the member's files are unusable.
+    pub(crate) fn hold_unusable(&self) {
+        let details = report::details(&self.config);
+
+        self.has_data.set(true);
+        self.held.replace(Some(Report {
+            id: 0,
+            directory: protocol::Directory::Unusable,
+            details,
+        }));
+    }
+
+    pub(crate) fn is_unusable(&self) -> bool {
+        let held = self.held.borrow();
+        held.as_ref().is_some_and(|report| report.directory == protocol::Directory::Unusable)
+    }
+
+    /// Stops responding with a held report.
+    pub(crate) fn release_report(&self) {
+        self.held.take();
+    }
+
     /// Responds to queries with this report from now on.
     fn hold(&self, report: &Report, activity: Activity) {
         let mut report = report.clone();
@@ -189,10 +212,10 @@ pub(crate) async fn survey_as_stopped(
 
     // A recovery may have given up because of any server that its check has queried.
     if lineage.is_expired
-        && let Some(source) = &lineage.source
+        && let Some(start) = &lineage.epoch_start
     {
-        survey.origin = source.cluster.map(Origin::of_cluster).or(survey.origin);
-        survey.add_replaced_members(source);
+        survey.origin = start.source.cluster.map(Origin::of_cluster).or(survey.origin);
+        survey.add_replaced_members(start);
         survey.add_callers(&survey.query(Sender { id: 0, claims: false }).await);
     }
 

@@ -1,0 +1,43 @@
+//! The record of a cluster's epochs in a bbolt database. etcd keeps a bucket that it does not know,
+//! and so do continuous backups. An import drops it, because a member has `lineage.json`.
+
+use norn_membership::Lineage;
+use norn_storage::DiskRead;
+use norn_storage::bbolt::{BoltError, BoltReader, FileSource, PageSource};
+use norn_storage::revlog::Table;
+
+use crate::config::Config;
+use crate::state::buckets::bucket_name;
+
+/// The bucket of a snapshot that has the record.
+pub const HISTORY_BUCKET: &str = "norn";
+pub(super) const HISTORY_KEY: &[u8] = b"history";
+
+/// Reads the record of a database. `None` if it has none that is about its own cluster.
+///
+/// # Errors
+/// The database is damaged.
+pub fn lineage_of_database<S: PageSource>(
+    database: &BoltReader<S>,
+) -> Result<Option<Lineage>, BoltError> {
+    let value = |bucket: &str, key: &[u8]| match database.bucket(bucket.as_bytes())? {
+        Some(bucket) => database.value(&bucket, key),
+        None => Ok(None),
+    };
+    let has_had_member = |id: u64| {
+        let key = format!("{id:x}");
+        let has_row = |table| matches!(value(bucket_name(table), key.as_bytes()), Ok(Some(_)));
+        has_row(Table::Members) || has_row(Table::MembersRemoved)
+    };
+
+    let record = value(HISTORY_BUCKET, HISTORY_KEY)?;
+    Ok(record.and_then(|record| Lineage::from_snapshot_record(&record, has_had_member)))
+}
+
+/// Reads the record that etcd has kept in its data directory since `nornutl export`. Damage is left
+/// for the import to report.
+pub fn lineage_kept_by_etcd(disk: &impl DiskRead, config: &Config) -> Option<Lineage> {
+    let source = FileSource { disk, file: config.etcd_database_file() };
+
+    lineage_of_database(&BoltReader::open_lazily(source).ok()?).ok()?
+}
