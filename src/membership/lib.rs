@@ -35,7 +35,7 @@ pub use first_start::EMPTY_INITIAL_STATE;
 pub use instructions::{
     AUTOMATIC_REJOIN, DIVERGED, OVERRIDE_FLAG, flags_to_join, shell_path, shell_word,
 };
-pub use lineage::{Lineage, Successor};
+pub use lineage::{HISTORY_BUCKET, HISTORY_KEY, Lineage, Successor};
 pub use member::{Member, Position, Role};
 pub use remedy::{Advice, Remedy};
 pub use revision::{FirstRevision, first_revision};

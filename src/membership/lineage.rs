@@ -6,6 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::epoch::{Epoch, EpochStart};
 
+/// The bucket in which a snapshot has the record of its cluster's epochs.
+pub const HISTORY_BUCKET: &str = "norn";
+/// The key of that record.
+pub const HISTORY_KEY: &[u8] = b"history";
+
 /// The cluster that has taken the place of a member's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Successor {

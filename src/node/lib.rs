@@ -166,7 +166,7 @@ pub use node::resource_usage::ResourceUsage;
 pub use node::{Node, ShortRange, Ticket};
 pub use peers::filter::LogOrigin;
 pub use reconfiguration::join::{JoinRefusal, JoinStep};
-pub use snapshot::history::{HISTORY_BUCKET, lineage_kept_by_etcd, lineage_of_database};
+pub use snapshot::history::{lineage_kept_by_etcd, lineage_of_database};
 pub use state::index_image::decode_index_image;
 pub use state::lessor::{LeaseTime, Lessor};
 pub use time::Time;

@@ -1,6 +1,8 @@
 //! The one definition of a healthy backup: all objects that a restore of `latest` needs are in the
 //! store, intact, and linked to each other.
 
+use std::ops::RangeInclusive;
+
 use std::pin::pin;
 
 use futures_util::StreamExt as _;
@@ -30,6 +32,31 @@ pub struct Health {
     pub snapshot: Point,
     /// Unusable objects that this restore does not need.
     pub problems: Vec<ObjectError>,
+    /// The writes in other timelines that the recovery of this timeline's cluster has left out.
+    pub left_out: Vec<LeftOut>,
+}
+
+/// The end of a timeline, from which its cluster was not recovered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeftOut {
+    /// The number of that timeline.
+    pub timeline: u32,
+    /// The revisions that only it has.
+    pub revisions: RangeInclusive<i64>,
+}
+
+/// A follower may upload those after the recovery, which then could not have named them.
+fn find_left_out(catalog: &Catalog, snapshot: &Snapshot) -> Vec<LeftOut> {
+    let manifest = &snapshot.manifest;
+
+    let left_out = catalog.timelines.iter().filter_map(|(number, timeline)| {
+        let range = &timeline.chains.last()?.range;
+        let revisions = manifest.source_revision.saturating_add(1)..=range.last.revision;
+
+        let is_source = range.cluster_id == manifest.source_cluster_id && *number != snapshot.timeline;
+        (is_source && !revisions.is_empty()).then_some(LeftOut { timeline: *number, revisions })
+    });
+    left_out.collect()
 }
 
 impl Archive {
@@ -96,6 +123,7 @@ impl Checker {
                         latest: plan.chain.range.last,
                         snapshot: snapshot.point(),
                         problems: catalog.problems(),
+                        left_out: find_left_out(&catalog, &snapshot),
                     };
                     self.known = catalog.known_heads(snapshot.timeline);
                     return Ok(Checked { health, snapshot, catalog });

@@ -58,7 +58,7 @@ pub use diff::{Difference, KeySet};
 pub use error::{AmbiguousTime, Error, ObjectError, Unrestorable};
 pub use filter::KeyFilter;
 pub use follow::{FollowOptions, Follower, FollowerStatus};
-pub use health::Health;
+pub use health::{Health, LeftOut};
 pub use history::History;
 pub use point::{Point, RestorableRange, Selection, Target, Timestamp};
 pub use restore::RestoreSummary;

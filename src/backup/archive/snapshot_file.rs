@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
+use norn_membership::{Epoch, HISTORY_BUCKET, HISTORY_KEY, Lineage};
 use norn_mvcc::Revision;
 use norn_storage::bbolt::{BoltError, BoltReader, PageSource};
 
@@ -101,7 +102,8 @@ pub(crate) struct Database<'a> {
 
 impl Database<'_> {
     pub(crate) fn open(spool: &Spool) -> Result<Database<'_>, Error> {
-        let reader = BoltReader::open(spool)?;
+        // A check of all pages would block the follower. A restore reads them all anyway.
+        let reader = BoltReader::open_lazily(spool)?;
         reader.check_etcd_buckets()?;
 
         Ok(Database { reader })
@@ -115,15 +117,8 @@ impl Database<'_> {
     ) -> Result<(), Error> {
         let Some(bucket) = self.reader.bucket(bucket)? else { return Ok(()) };
         let mut result = Ok(());
-        let mut previous = Vec::new();
         self.reader.scan(&bucket, &[], &mut |key, value| {
-            result = if previous[..] < key[..] {
-                visit(key, value)
-            } else {
-                Err(Error::Snapshot("its keys are out of order".to_owned()))
-            };
-            previous.clear();
-            previous.extend_from_slice(key);
+            result = visit(key, value);
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         result
@@ -132,6 +127,17 @@ impl Database<'_> {
     fn value(&self, bucket: &[u8], key: &[u8]) -> Result<Bytes, Error> {
         let Some(bucket) = self.reader.bucket(bucket)? else { return Ok(Bytes::new()) };
         Ok(self.reader.value(&bucket, key)?.unwrap_or_default())
+    }
+
+    /// The epoch from which the cluster `cluster_id` was recovered, if the snapshot records one.
+    pub(crate) fn source(&self, cluster_id: u64) -> Result<Option<Epoch>, Error> {
+        let record = self.value(HISTORY_BUCKET.as_bytes(), HISTORY_KEY)?;
+
+        // The cluster ID shows better than a member's whether the record applies.
+        let lineage = Lineage::from_snapshot_record(&record, |_| true);
+        let lineage = lineage.filter(|lineage| lineage.cluster == cluster_id);
+
+        Ok(lineage.and_then(|lineage| lineage.epoch_start).map(|start| start.source))
     }
 
     /// The revision of the last compaction, finished or not. 0: none.

@@ -1,7 +1,7 @@
 //! `status`: whether the latest revision can be restored now, and is recent.
 
 use norn_archive::ports::Host as _;
-use norn_archive::{Error, Health, Point};
+use norn_archive::{Error, Health, LeftOut, Point};
 use norn_command::exit::{self, CommandResult};
 use serde_json::{Value, json};
 
@@ -80,7 +80,18 @@ fn to_text(result: &Result<Health, Error>, is_stalled: bool) -> String {
         latest.revision, latest.time
     );
     text.extend(problems.iter().map(|problem| format!("\nUnusable, but not needed: {problem}")));
+    text.extend(health.left_out.iter().map(|left_out| format!("\nNote: {}", describe(left_out))));
     text
+}
+
+fn describe(LeftOut { timeline, revisions }: &LeftOut) -> String {
+    format!(
+        "the last recovery has left out revisions {} to {} of timeline {timeline}. `nornbackup diff \
+         --timeline {timeline} --from {}` shows them",
+        revisions.start(),
+        revisions.end(),
+        revisions.start() - 1
+    )
 }
 
 fn to_json(result: &Result<Health, Error>, is_stalled: bool) -> Value {
@@ -98,6 +109,9 @@ fn to_json(result: &Result<Health, Error>, is_stalled: bool) -> Value {
         "unusable": health.problems.iter().map(ToString::to_string).collect::<Vec<_>>(),
     });
 
+    if !health.left_out.is_empty() {
+        status["notes"] = health.left_out.iter().map(describe).collect();
+    }
     if is_stalled {
         status["error"] = explain_stall(health).into();
     }

@@ -1,17 +1,13 @@
 //! The record of a cluster's epochs in a bbolt database. etcd keeps a bucket that it does not know,
 //! and so do continuous backups. An import drops it, because a member has `lineage.json`.
 
-use norn_membership::Lineage;
+use norn_membership::{HISTORY_BUCKET, HISTORY_KEY, Lineage};
 use norn_storage::DiskRead;
 use norn_storage::bbolt::{BoltError, BoltReader, FileSource, PageSource};
 use norn_storage::revlog::Table;
 
 use crate::config::Config;
 use crate::state::buckets::bucket_name;
-
-/// The bucket of a snapshot that has the record.
-pub const HISTORY_BUCKET: &str = "norn";
-pub(super) const HISTORY_KEY: &[u8] = b"history";
 
 /// Reads the record of a database. `None` if it has none that is about its own cluster.
 ///

@@ -141,6 +141,8 @@ impl RecoveryPlan {
             ..EpochStart::restored(source, revisions.first, now, revisions.highest_known)
         };
 
+        assert_invariants(&start, &revisions, copies);
+
         // A new token gives the cluster new IDs, so returning members of the old cluster are not
         // mistaken for new ones.
         let token = match line.text("initial-cluster-token") {
@@ -240,6 +242,23 @@ impl Revisions {
             u64::try_from(bump).or_else(|_| bad_args("--bump-revision must not be below -1"))?;
 
         Ok(Revisions { now, highest_known, first, bump, is_given: given.is_some() })
+    }
+}
+
+/// States what every recovery promises, before it writes anything.
+fn assert_invariants(start: &EpochStart, revisions: &Revisions, copies: &Copies) {
+    let chosen = &copies.chosen.contents.epoch;
+    let source = chosen.last_served();
+    assert_eq!((start.source.cluster, start.source.revision), (source.cluster, source.revision));
+    assert!(!start.takes_over, "a cluster takes over only after its check");
+
+    for copy in copies.all() {
+        let highest = copy.contents.epoch.highest_revision();
+
+        // Only damage can yield a revision that nothing exceeds.
+        let exceeds = |revision: i64| revision > highest || revision == i64::MAX;
+        assert!(start.time.is_some_and(exceeds), "the epoch is not later than {}", copy.label());
+        assert!(revisions.is_given || exceeds(revisions.first), "{} has used its revision", copy.label());
     }
 }
 

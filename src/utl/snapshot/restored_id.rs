@@ -7,7 +7,8 @@
 
 use std::ops::ControlFlow;
 
-use norn_node::{HISTORY_BUCKET, Member, cluster_id};
+use norn_membership::HISTORY_BUCKET;
+use norn_node::{Member, cluster_id};
 use norn_storage::bbolt::BoltError;
 use sha2::{Digest as _, Sha256};
 

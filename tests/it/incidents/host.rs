@@ -136,7 +136,8 @@ impl Host {
     /// it must stay up.
     #[track_caller]
     pub(crate) fn start_unusable(&mut self, text: &str) -> String {
-        if self.settings.get("initial-cluster-state").is_some_and(|state| state == "new") {
+        let state = self.settings.get("initial-cluster-state").map(String::as_str);
+        if matches!(state, Some("new" | "existing")) {
             return self.start_until_refused_with(text);
         }
 

@@ -189,7 +189,11 @@ fn earlier_timeline_of_a_backup_is_compared() {
     fs::remove_dir_all(site.hosts[0].unmount("lost")).unwrap();
     site.recover(0, "old.db --data-dir /var/lib/norn/data --name n1");
     site.hosts[0].start();
-    site.run_until_accepted("nornbackup status backup --timeline 2");
+    let status = site.run_until_accepted("nornbackup status backup --timeline 2");
+    assert!(status.contains("the last recovery has left out revisions"), "{status}");
+
+    let diff = commands(&status)[0].replace("diff", "diff backup");
+    assert!(site.shell.sh(&diff).contains("late"));
 
     let output = site.recover(0, "/var/lib/norn/data backup");
     assert!(output.contains("in timeline 1 of backup, such as to \"late\""), "{output}");

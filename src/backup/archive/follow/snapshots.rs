@@ -187,6 +187,11 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
         return Err(Error::Snapshot(format!("its revision {revision} is behind the log")));
     }
 
+    // A forced cluster keeps its ID, and may go on in the same timeline.
+    let cluster_id = anchor.header.cluster_id;
+    let source = database.source(cluster_id)?.filter(|source| source.cluster != Some(cluster_id));
+    let source = source.unwrap_or_default();
+
     // Read the hash now. After a long upload, its revision may be compacted.
     let hash = read_hash(cx, revision).await;
     let deliveries = session.read().deliveries;
@@ -194,7 +199,7 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
 
     let manifest = Manifest {
         timeline_id: anchor.header.timeline_id,
-        cluster_id: anchor.header.cluster_id,
+        cluster_id,
         revision,
         time_ms: times.wall.0,
         clock_period: times.period,
@@ -207,6 +212,8 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
         auth_enabled: auth_version.is_enabled,
         auth_revision: auth_version.revision,
         peer_urls,
+        source_cluster_id: source.cluster.unwrap_or(0),
+        source_revision: source.revision,
     };
 
     wait_for_log(session, deliveries, revision).await;

@@ -52,6 +52,12 @@ pub struct Manifest {
     /// it was written by release 0.4.0 or earlier.
     #[prost(string, repeated, tag = "14")]
     pub(crate) peer_urls: Vec<String>,
+    /// The other cluster from which this one was recovered. 0: there is none, or it is unknown.
+    #[prost(fixed64, tag = "15")]
+    pub(crate) source_cluster_id: u64,
+    /// The last revision of that cluster that the recovery has kept.
+    #[prost(int64, tag = "16")]
+    pub(crate) source_revision: i64,
 }
 
 impl Manifest {

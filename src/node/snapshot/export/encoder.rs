@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_knobs::Knob;
+use norn_membership::{HISTORY_BUCKET, HISTORY_KEY};
 use norn_mvcc::Revision;
 use norn_raft::ConfState;
 use norn_storage::bbolt::BoltError;
@@ -15,7 +16,6 @@ use super::output::{Content, Format, Layout, Outline, Output, Runs};
 use crate::Reader;
 use crate::auth::FIRST_REVISION;
 use crate::backend::{Backend, BackendError};
-use crate::snapshot::history::{HISTORY_BUCKET, HISTORY_KEY};
 use crate::state::State;
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 
