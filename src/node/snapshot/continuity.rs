@@ -1,9 +1,11 @@
 //! Checks that a leader's snapshot continues the store that it replaces.
 //!
 //! Raft compares no entry when it sends a snapshot. So if a majority was rolled back and has
-//! written on, the snapshot would overwrite the last copy of acknowledged writes. After two
-//! histories have parted, their records differ. So this compares the snapshot's last record that
-//! is not beyond the end of the store.
+//! written on, the snapshot would overwrite the last copy of acknowledged writes. The records up
+//! to the end of the store must be the store's own. Reading them all would double the cost of a
+//! snapshot, so only their lengths are compared, which are in memory, and the values of the last.
+
+use std::collections::VecDeque;
 
 use norn_mvcc::Revision;
 use norn_storage::FileName;
@@ -15,17 +17,30 @@ use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 
+/// Limits on the last records, whose values are read from the store at once.
+const LAST_RECORDS_MAX: usize = 1_000;
+const LAST_BYTES_MAX: usize = 4 << 20;
+
 /// What the records of a snapshot show about the revisions of a store.
 pub(crate) struct Continuity {
     /// The last revision of the store.
     until: i64,
-    last_until: Option<RevisionRecord>,
+    /// The snapshot's last records up to `until`, and the length of their values.
+    last: VecDeque<RevisionRecord>,
+    last_bytes: usize,
+    has_other_length: bool,
     has_later: bool,
 }
 
 impl Continuity {
     pub(crate) fn new<R: Reader>(store: &RevisionLog<R>) -> Continuity {
-        Continuity { until: store.last_main(), last_until: None, has_later: false }
+        Continuity {
+            until: store.last_main(),
+            last: VecDeque::new(),
+            last_bytes: 0,
+            has_other_length: false,
+            has_later: false,
+        }
     }
 
     /// Reads the whole snapshot `file`, and writes nothing.
@@ -40,43 +55,54 @@ impl Continuity {
         match ReceivedSegments::open(reader, config, file)? {
             Some(mut segments) => {
                 while let Some(batch) = segments.next_batch()? {
-                    continuity.add(&batch.revisions);
+                    continuity.add(store, &batch.revisions);
                 }
             }
-            None => visit_revisions(reader, file, &mut |batch| continuity.add(batch))?,
+            None => visit_revisions(reader, file, &mut |batch| continuity.add(store, batch))?,
         }
 
         Ok(continuity)
     }
 
     /// Takes the snapshot's next records.
-    pub(crate) fn add(&mut self, records: &[RevisionRecord]) {
+    pub(crate) fn add<R: Reader>(&mut self, store: &RevisionLog<R>, records: &[RevisionRecord]) {
         let (earlier, later) =
             records.split_at(records.partition_point(|record| record.main <= self.until));
-
-        self.last_until = earlier.last().cloned().or(self.last_until.take());
         self.has_later |= !later.is_empty();
+
+        let compacted = compacted(store);
+        for record in earlier {
+            self.has_other_length |= match store.value_bytes(record.main, record.sub) {
+                Some(len) => len != record.value.len(),
+                None => record.main > compacted,
+            };
+
+            self.last_bytes += record.value.len();
+            self.last.push_back(record.clone());
+        }
+
+        while self.last.len() > LAST_RECORDS_MAX
+            || (self.last.len() > 1 && self.last_bytes > LAST_BYTES_MAX)
+        {
+            self.last_bytes -= self.last.pop_front().map_or(0, |record| record.value.len());
+        }
     }
 
     /// Says why the store must be kept. `None` if nothing shows that the snapshot lacks its writes.
     pub(crate) fn contradiction<R: Reader>(&self, store: &RevisionLog<R>) -> Option<String> {
-        let compaction = store.table(Table::Meta).get(&b"scheduledCompactRev"[..]);
-        let compacted = compaction.and_then(|value| Revision::from_bytes(&value));
-        let compacted = compacted.map_or(0, |(revision, _)| revision.main);
-
         // A record that cannot be read is damaged, and is what the snapshot is to replace.
-        let differs = |record: &RevisionRecord| match store.read(record.main, record.sub) {
-            Ok(Some((value, _))) => value != record.value,
-            Ok(None) => record.main > compacted,
-            Err(_) => false,
+        let differs = |record: &RevisionRecord| {
+            let own = store.read(record.main, record.sub);
+            matches!(own, Ok(Some((value, _))) if value != record.value)
         };
 
-        // A compaction may remove a deletion at the end, but not a put.
-        let last = self.last_until.as_ref().map_or(0, |record| record.main);
-        let ends_with_put = || matches!(store.read(self.until, 0), Ok(Some((_, false))));
-        let ends_early = !self.has_later && last < self.until && ends_with_put();
+        // A compaction may remove a deletion at the end, or the empty record of a restore.
+        let end = self.last.back().map_or(0, |record| record.main);
+        let mut after_end = store.scan_lengths((end + 1, 0), self.until);
+        let ends_early =
+            !self.has_later && after_end.any(|(_, _, is_tombstone, len)| !is_tombstone && len > 0);
 
-        (ends_early || self.last_until.as_ref().is_some_and(differs)).then(|| {
+        (self.has_other_length || ends_early || self.last.iter().any(differs)).then(|| {
             format!(
                 "the leader's snapshot lacks writes up to revision {} that this store has, as after \
                  a rollback of the other members' disks",
@@ -84,4 +110,12 @@ impl Continuity {
             )
         })
     }
+}
+
+/// The store may lack records up to this revision.
+fn compacted<R: Reader>(store: &RevisionLog<R>) -> i64 {
+    let compaction = store.table(Table::Meta).get(&b"scheduledCompactRev"[..]);
+    let revision = compaction.and_then(|value| Revision::from_bytes(&value));
+
+    revision.map_or(0, |(revision, _)| revision.main)
 }

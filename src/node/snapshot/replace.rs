@@ -114,18 +114,25 @@ impl<R: Reader> Replacement<R> {
     }
 
     /// Runs the next step, and emits its writes, if any. Must not be called after the last step.
-    fn step(&mut self, live_file_bytes: usize, ops: &mut Vec<DiskOp>) -> Result<(), BootError> {
+    fn step(
+        &mut self,
+        store: &RevisionLog<R>,
+        live_file_bytes: usize,
+        ops: &mut Vec<DiskOp>,
+    ) -> Result<(), BootError> {
         assert!(matches!(self.writing, PendingWrite::Nothing), "two writes in flight");
 
         match &mut self.source {
             Source::Database(import) => {
                 if let Some(batch) = import.step(ops)? {
                     self.writing = PendingWrite::Batch(batch.id);
+                    self.continuity.add(store, &batch.revisions);
                     return self.add_keys(batch.leases, &batch.revisions);
                 }
             }
             Source::Segments(segments) => {
                 if let Some(batch) = segments.next_batch()? {
+                    self.continuity.add(store, &batch.revisions);
                     return self.add_keys(batch.rows, &batch.revisions);
                 }
             }
@@ -154,7 +161,6 @@ impl<R: Reader> Replacement<R> {
             self.keys.add_lease(lease)?;
         }
 
-        self.continuity.add(revisions);
         for record in revisions {
             let revision = Revision::new(record.main, record.sub);
             self.keys.add_revision(revision, record.tombstone, &record.value)?;
@@ -213,7 +219,7 @@ impl<R: Reader> Snapshots<R> {
         let stepped = match &mut self.replacement {
             Some(new) => {
                 new.pace.record_step(turn.now);
-                new.step(turn.config.image_step_bytes, &mut ops)
+                new.step(&backend.log, turn.config.image_step_bytes, &mut ops)
             }
             None => {
                 let continuity = Continuity::new(&backend.log);

@@ -47,6 +47,21 @@ fn member_starts_by_itself_once_its_files_are_back() {
 }
 
 #[test]
+fn damaged_record_of_the_epochs_is_not_overwritten() {
+    let mut site = single_member();
+    site.recover(0, "/var/lib/norn/data");
+
+    let file = site.hosts[0].data_dir().join("member/lineage.json");
+    fs::write(&file, "{\"cluster\":").unwrap();
+    site.hosts[0].start_unusable("member/lineage.json is damaged");
+    assert_eq!(fs::read_to_string(&file).unwrap(), "{\"cluster\":");
+
+    let plan = site.recover(0, "/var/lib/norn/data");
+    assert!(plan.contains("lineage.json is damaged, so its epochs are unknown"), "{plan}");
+    site.hosts[0].start();
+}
+
+#[test]
 fn unfinished_restore_is_not_taken_for_an_empty_directory() {
     let mut site = single_member();
     site.shell.sh("nornctl snapshot save backup.db");
@@ -77,7 +92,7 @@ fn snapshot_of_a_rolled_back_majority_does_not_overwrite_the_last_copy() {
         site.shell.sh(&format!("cp -a {0} {0}.vm", host.data_dir().display()));
     }
     site.start_hosts(0..3);
-    site.run_until_accepted("nornctl put precious only-on-n3");
+    site.run_until_accepted("nornctl put precious only-on-n3 && nornctl put heartbeat alive");
     site.revision_at(2);
     site.hosts[2].stop();
     site.kill_hosts([0, 1]);
@@ -87,10 +102,11 @@ fn snapshot_of_a_rolled_back_majority_does_not_overwrite_the_last_copy() {
     }
     site.start_hosts([0, 1]);
 
+    // The records have the same lengths on both sides, and the last one is equal.
+    site.shell.sh(&format!("export ETCDCTL_ENDPOINTS={}", site.hosts[0].client_url()));
+    site.run_until_accepted("nornctl put otherkey other-side && nornctl put heartbeat alive");
+
     // These writes outweigh the store, so the log does not keep them for the third member.
-    site.point_clients_at([0]);
-    site.writer.stop();
-    site.run_until_accepted("nornctl put first later && nornctl put second later");
     site.shell.sh("for n in $(seq 20); do printf %050000d $n | nornctl put large; done");
     site.shell.sh(&format!("nornctl compaction --physical {}", site.revision_at(0)));
     site.shell.sh("for n in $(seq 12); do nornctl put small $n; done");
