@@ -2,36 +2,38 @@
 
 use norn_membership::Lineage;
 use norn_node::LINEAGE_FILE;
-use norn_storage::{Disk, DiskError, DiskOp, DiskRead, FileName};
+use norn_storage::{Disk, DiskError, DiskOp, DiskRead, FileName, REMEDY};
 
 use crate::log::Log;
 
 /// Maximum number of bytes that are read. The file holds little more than a list of members, so a
 /// longer file was not written by Norn.
-const FILE_BYTES_MAX: usize = 1 << 20;
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 fn file() -> FileName {
     FileName::new("member").join(LINEAGE_FILE)
 }
 
-/// Reads the lineage. A start does not depend on it, so an unreadable file counts as absent.
-pub(crate) fn read(disk: &impl DiskRead, log: &Log) -> Option<Lineage> {
+/// The file may say that the member must not serve, so a start cannot do without it.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "member/{LINEAGE_FILE} is damaged ({0}). It records the cluster's recoveries, and whether this member has stopped \
+     for another cluster. If it has not, move the file away, or replace it with another member's. \
+     Otherwise {REMEDY}"
+)]
+pub(crate) struct DamagedLineage(String);
+
+/// Reads the lineage, which is empty if there is no file.
+pub(crate) fn read(disk: &impl DiskRead) -> Result<Lineage, DamagedLineage> {
     let file = file();
-    let len = usize::try_from(disk.len(&file).ok()??).ok()?;
 
-    let parsed = disk
-        .read_at(&file, 0, len.min(FILE_BYTES_MAX))
-        .map_err(|error| error.to_string())
-        .and_then(|json| Lineage::from_json(&json).map_err(|error| error.to_string()));
+    // The inspection reports a directory that cannot be accessed.
+    let Ok(Some(len)) = disk.len(&file) else { return Ok(Lineage::default()) };
 
-    match parsed {
-        Ok(lineage) => Some(lineage),
-        Err(error) => {
-            let fields = [("file", file.as_str().into()), ("error", (&error).into())];
-            log.warn("ignoring the record of where this cluster comes from", &fields);
-            None
-        }
-    }
+    let json = disk.read_at(&file, 0, len.min(FILE_BYTES_MAX) as usize);
+    let json = json.map_err(|error| DamagedLineage(error.to_string()))?;
+
+    Lineage::from_json(&json).map_err(|error| DamagedLineage(error.to_string()))
 }
 
 /// Replaces the lineage atomically. No batch may be in flight.

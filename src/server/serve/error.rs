@@ -14,6 +14,7 @@ use crate::connections::tls;
 use crate::listener::ListenError;
 use crate::membership::BootstrapError;
 use crate::membership::discovery::DiscoveryError;
+use crate::membership::lineage::DamagedLineage;
 use crate::membership::root_password::PasswordFileError;
 use crate::repair::corruption_alarms::InitialCheckError;
 use crate::repair::startup::StartupError;
@@ -45,6 +46,8 @@ pub(super) enum ServeError {
     DataDir(#[source] DiskError),
     #[error(transparent)]
     Startup(#[from] StartupError),
+    #[error(transparent)]
+    Lineage(#[from] DamagedLineage),
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
     #[error(transparent)]

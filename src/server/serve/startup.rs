@@ -127,7 +127,7 @@ impl Opening<'_> {
 
         // A full disk may have kept an earlier attempt from saving its lineage, which the applicant
         // then holds.
-        let on_disk = lineage::read(&disk, log).unwrap_or_default();
+        let on_disk = lineage::read(&disk)?;
         let remembered = self.applicant.as_ref().and_then(|applicant| applicant.lineage.take());
         let recorded = remembered.unwrap_or_else(|| on_disk.clone());
         let config = self.without_used_force(config, &recorded);
