@@ -16,6 +16,8 @@ const ETCD_BUCKETS: [&str; 10] = [
     "members_removed",
     "meta",
 ];
+/// The buckets of Norn's snapshots, and of etcd's tests.
+const OTHER_BUCKETS: [&str; 2] = ["norn", "test"];
 
 impl<S: PageSource> BoltReader<S> {
     /// Checks that damage has removed or renamed none of etcd's buckets.
@@ -34,7 +36,9 @@ impl<S: PageSource> BoltReader<S> {
         }
 
         // A tool may leave out an empty table, but writes no other bucket of its name's length.
-        let is_unknown = |name: &[u8]| !ETCD_BUCKETS.iter().any(|known| known.as_bytes() == name);
+        let is_unknown = |name: &[u8]| {
+            !ETCD_BUCKETS.iter().chain(&OTHER_BUCKETS).any(|known| known.as_bytes() == name)
+        };
         let is_renamed = |wanted: &str| {
             buckets.iter().any(|(name, _)| is_unknown(name) && name.len() == wanted.len())
         };
