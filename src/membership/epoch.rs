@@ -61,16 +61,23 @@ pub struct EpochStart {
     /// Whether its cluster has passed the check of a new cluster in the place of its source.
     #[serde(rename = "is_superseded")]
     pub takes_over: bool,
+    /// The IDs of the other clusters that the operator has given up in the recovery.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub given_up: Vec<u64>,
 }
 
 impl EpochStart {
-    /// The start of an epoch that `--force-new-cluster` begins. It keeps the revisions.
-    pub fn forced(mut source: Epoch) -> EpochStart {
+    /// The start of an epoch that `--force-new-cluster` begins. It keeps the revisions. `urls` are
+    /// those at which the member runs: elsewhere than at its registered ones, it may be a copy.
+    pub fn forced(mut source: Epoch, urls: &[String]) -> EpochStart {
+        let is_forced_member = |member: &Member| Some(member.id) == source.member;
+        let is_recovery = source.members.iter().any(|own| is_forced_member(own) && own.is_at(urls));
+
         source.truncate(EPOCHS_MAX - 1);
 
         // Members of release 0.5.0 expect every start to say this, also a forced one.
         let takes_over = source.start.as_ref().is_some_and(|start| start.takes_over);
-        EpochStart { source, takes_over, ..EpochStart::default() }
+        EpochStart { source, is_recovery, takes_over, ..EpochStart::default() }
     }
 
     /// The start of an epoch that a tool begins at the revision `first`, and the Unix time `now`.
@@ -170,6 +177,21 @@ impl Epoch {
     /// Whether a member of this epoch or of an ancestor was registered with one of these URLs.
     pub fn had_member_at(&self, urls: &[String]) -> bool {
         self.history().flat_map(|epoch| &epoch.members).any(|member| member.is_at(urls))
+    }
+
+    /// The earlier epochs whose members must not serve any more, newest first. A copy for staging
+    /// has none, whatever its source has replaced.
+    pub fn recovered_sources(&self) -> impl Iterator<Item = &Epoch> {
+        let replacing = self.history().take_while(|epoch| epoch.is_replacement());
+        let starts = replacing.filter_map(|epoch| epoch.start.as_deref());
+
+        starts.filter(|start| start.is_recovery).map(|start| &start.source)
+    }
+
+    /// Whether it was meant to take the place of its source, and is no copy for another purpose.
+    fn is_replacement(&self) -> bool {
+        let start = self.start.as_deref();
+        start.is_some_and(|start| start.is_recovery || (start.takes_over && !self.is_forced()))
     }
 
     /// Whether `--force-new-cluster` has begun it.
@@ -275,16 +297,12 @@ impl<'a> Branch<'a> {
 
     /// Whether each later epoch has taken the place of the one before it.
     pub(crate) fn has_taken_over(&self) -> bool {
-        self.restores().all(|start| start.takes_over)
+        let mut restored = self.later.iter().filter(|epoch| !epoch.is_forced());
+        restored.all(|epoch| epoch.start.as_ref().is_some_and(|start| start.takes_over))
     }
 
-    /// Whether each later epoch was meant to do so, and none may be a copy for another purpose.
+    /// Whether each later epoch was meant to do so.
     pub fn is_replacement(&self) -> bool {
-        self.restores().all(|start| start.takes_over || start.is_recovery)
-    }
-
-    fn restores(&self) -> impl Iterator<Item = &EpochStart> {
-        let restored = self.later.iter().filter(|epoch| !epoch.is_forced());
-        restored.filter_map(|epoch| epoch.start.as_deref())
+        self.later.iter().all(|epoch| epoch.is_replacement())
     }
 }

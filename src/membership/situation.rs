@@ -267,10 +267,6 @@ impl Server {
         }
     }
 
-    pub(crate) fn has_url_of(&self, urls: &[String]) -> bool {
-        self.peer_urls.iter().any(|url| urls.contains(url))
-    }
-
     /// The ID that it has reported. `None` if it has sent no report.
     pub(crate) fn member_id(&self) -> Option<u64> {
         match &self.directory {

@@ -22,8 +22,7 @@ pub(crate) fn find_successor(situation: &Situation) -> Option<Successor> {
 
         // A successor that has lost its quorum may have acknowledged writes before.
         let has_served = !data.has_never_had_leader() || situation.is_available(data);
-        let is_successor =
-            has_served && is_expected_at(situation, &own, &peer.peer_urls) && succeeds(data, &own);
+        let is_successor = has_served && succeeds(peer, data, &own);
 
         // While the member that is registered at this URL is connected, only DNS has gone astray.
         sometimes!(
@@ -41,25 +40,33 @@ pub(crate) fn find_successor(situation: &Situation) -> Option<Successor> {
     })
 }
 
-/// Whether the epoch of `other` is later than that of `own`, and has taken over.
-fn succeeds(other: &Data, own: &Data) -> bool {
+/// Whether the epoch of `peer`, whose data is `other`, has taken the place of that of `own`.
+fn succeeds(peer: &Server, other: &Data, own: &Data) -> bool {
     let (own_epoch, other_epoch) = (own.epoch(), other.epoch());
     let Some(fork) = own_epoch.before_force().fork(other_epoch.before_force()) else {
         return false;
     };
 
+    // Where no member is registered, only a recovery counts whose operator has known this cluster.
+    let mut starts = other_epoch.history().filter_map(|epoch| epoch.start.as_deref());
+    let has_known =
+        fork.own.departure().is_none() || starts.any(|start| start.given_up.contains(&own.cluster));
+    let is_in_place =
+        own.member_at(&peer.peer_urls).is_some() || (has_known && is_rival(peer, other, own));
+
     fork.order() == Some(Ordering::Less)
         && fork.other.has_taken_over()
+        && is_in_place
         && !own.may_only_repeat_ids_of(fork.other.common)
 }
 
-/// Whether a member of the cluster belongs at these URLs: it is registered there, or is listed and
-/// has yet to join. Once a member was removed, the list may just be outdated.
-fn is_expected_at(situation: &Situation, own: &Data, urls: &[String]) -> bool {
-    let is_listed = |peer: &Server| peer.is_listed && peer.has_url_of(urls);
-    let is_awaited = !own.has_removed_members && situation.peers.iter().any(is_listed);
+/// Whether a related recovery runs where a listed member has yet to join. Once a member was
+/// removed, the list may just be outdated.
+fn is_rival(peer: &Server, other: &Data, own: &Data) -> bool {
+    let is_awaited = peer.is_listed && !own.has_removed_members;
+    let is_recovery = other.epoch_start.as_ref().is_some_and(|start| start.is_recovery);
 
-    is_awaited || own.member_at(urls).is_some()
+    is_awaited && is_recovery && own.epoch().fork(&other.epoch()).is_some()
 }
 
 /// Whether a member that has always been alone ran in the cluster of `data` before. It has then
@@ -84,7 +91,9 @@ pub fn find_other_clusters(situation: &Situation) -> Vec<&Server> {
         own.is_foreign(data) || (situation.has_met_other_log && has_other_leader)
     };
     let may_share_clients = |(peer, data): &(&Server, &Data)| {
-        is_expected_at(situation, own, &peer.peer_urls) || has_returned(data, own)
+        own.member_at(&peer.peer_urls).is_some()
+            || is_rival(peer, data, own)
+            || has_returned(data, own)
     };
 
     let others = situation.available_peers().filter(is_other).filter(may_share_clients);
@@ -108,6 +117,5 @@ pub fn is_claim_reported(situation: &Situation, cluster: u64, url: Option<&Strin
     let is_in_history =
         own.epoch().history().any(|epoch| epoch.cluster.is_none_or(|id| id == cluster));
 
-    is_in_history
-        || url.is_some_and(|url| is_expected_at(situation, own, std::slice::from_ref(url)))
+    is_in_history || url.is_some_and(|url| own.member_at(std::slice::from_ref(url)).is_some())
 }

@@ -316,6 +316,40 @@ fn copy_or_stranger_on_a_retired_host_is_neither_obeyed_nor_reported() {
     }
 }
 
+/// `a` was recovered, and still lists `c`, where another copy of the old cluster is then started.
+#[test]
+fn sibling_at_a_listed_url_stops_only_a_cluster_that_its_operator_has_given_up() {
+    let at_time = |name, from, time| {
+        let mut data = recovered(name, &old(from, 7), Activity::Running);
+        data.epoch_start.as_mut().unwrap().time = Some(time);
+        data
+    };
+    let own = at_time("a", 1, 10);
+
+    for (is_recovery, given_up, stops) in
+        [(false, vec![], false), (true, vec![], false), (true, vec![own.cluster], true)]
+    {
+        let mut later = at_time("c", 3, 20);
+        let start = later.epoch_start.as_mut().unwrap();
+        (start.is_recovery, start.given_up) = (is_recovery, given_up);
+
+        let situation = situation(Mode::Join, [has(own.clone()), silent(), has(later)]);
+        assert_eq!(find_successor(&situation).is_some(), stops);
+        assert_eq!(find_other_clusters(&situation).len(), usize::from(is_recovery));
+    }
+}
+
+#[test]
+fn force_at_another_url_may_be_a_copy() {
+    for (name, sources) in [("a", 1), ("staging", 0)] {
+        let start = EpochStart::forced(old(1, 7).epoch(), &urls(name));
+        let forced = Data { epoch_start: Some(start), ..old(1, 9) }.epoch();
+
+        assert_eq!(forced.recovered_sources().count(), sources);
+        assert_eq!(forced.fork(&old(2, 8).epoch()).unwrap().own.is_replacement(), sources == 1);
+    }
+}
+
 #[test]
 fn damaged_members_lead_to_a_recovery() {
     let damaged = || Directory::Unusable;
@@ -376,7 +410,7 @@ fn second_recovery_still_knows_the_first_cluster() {
 fn history_is_bounded_and_keeps_its_newest_epochs() {
     let mut epoch = Epoch::default();
     for revision in 1..=100 {
-        let start = EpochStart::forced(epoch);
+        let start = EpochStart::forced(epoch, &[]);
         epoch = Epoch { revision, start: Some(Box::new(start)), ..Epoch::default() };
     }
 

@@ -117,7 +117,7 @@ impl Disaster {
     fn check_new_cluster(&self, own: usize, copy: &Data, is_forced: bool) {
         let last = copy.position.expect("every survivor reports it");
 
-        let mut start = EpochStart::forced(copy.epoch());
+        let mut start = EpochStart::forced(copy.epoch(), &[]);
         start.source.revision = last.index.cast_signed();
         start.first_revision = (!is_forced).then_some(i64::from(u32::MAX));
 

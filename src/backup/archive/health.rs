@@ -53,7 +53,8 @@ fn find_left_out(catalog: &Catalog, snapshot: &Snapshot) -> Vec<LeftOut> {
         let range = &timeline.chains.last()?.range;
         let revisions = manifest.source_revision.saturating_add(1)..=range.last.revision;
 
-        let is_source = range.cluster_id == manifest.source_cluster_id && *number != snapshot.timeline;
+        let is_source =
+            range.cluster_id == manifest.source_cluster_id && *number != snapshot.timeline;
         (is_source && !revisions.is_empty()).then_some(LeftOut { timeline: *number, revisions })
     });
     left_out.collect()

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use norn_knobs::sometimes;
 use norn_membership::{
-    Advice, Data, Directory, Epoch, Remedy, Server, Situation, Verdict, advise, decide,
+    Advice, Data, Directory, Epoch, Member, Remedy, Server, Situation, Verdict, advise, decide,
     find_other_clusters, is_claim_reported,
 };
 use norn_node::{NodeInput, cluster_id, is_generated_member_id};
@@ -126,15 +126,22 @@ fn knows_strangers(core: &Core, config: &MemberConfig) -> bool {
     lists_strangers || recovered_elsewhere(core).is_some()
 }
 
-/// The source of a recovery, with only those members whose URLs this cluster does not have. They
-/// would never dial this cluster if they returned.
+/// The members of the clusters that this one has replaced, at URLs that it does not have. They
+/// would never dial it if they returned. The ID is that of the oldest such cluster, which all later
+/// ones know.
 fn recovered_elsewhere(core: &Core) -> Option<Epoch> {
-    let start = core.membership.lineage.borrow().epoch_start.clone()?;
+    let own = core.membership.lineage.borrow().epoch();
+    let mut former = Epoch::default();
 
-    let mut source = start.source;
-    source.members.retain(|member| !is_member_at(core, &member.peer_urls));
+    for source in own.recovered_sources() {
+        let elsewhere = source.members.iter().filter(|old| !is_member_at(core, &old.peer_urls));
+        for member in elsewhere {
+            former.cluster = source.cluster.or(former.cluster);
+            former.members.push(member.clone());
+        }
+    }
 
-    (start.is_recovery && !source.members.is_empty()).then_some(source)
+    (!former.members.is_empty()).then_some(former)
 }
 
 /// Queries the unlisted members of the source, and returns those that have an epoch in common with
@@ -211,13 +218,15 @@ async fn record_other_clusters(
 ) {
     let own = situation.own.data().expect("the member has data");
 
+    let is_this_server = |member: &Member| member.is_at(&situation.own.peer_urls);
+
     for peer in find_other_clusters(situation) {
         let data = peer.data().expect("a cluster's server has data");
         found.record(data.cluster, peer.peer_urls.first().cloned());
 
         // Tell a peer with the same cluster ID about the conflict. It would otherwise have no
-        // reason to survey this member.
-        if data.cluster == own.cluster {
+        // reason to survey this member. A forced copy at another URL is no concern of that peer.
+        if data.cluster == own.cluster && own.members.iter().any(is_this_server) {
             let url = own_urls(config).pop();
             let origin = Origin { cluster: own.cluster, url, is_foreign: true };
             let sender = Sender { id: own.member, claims: false };

@@ -14,7 +14,7 @@ use crate::membership::auto::Applicant;
 use crate::membership::auto::holding::{NewCluster, survey_as_stopped};
 use crate::membership::protocol::{self, Report};
 use crate::membership::report;
-use crate::membership::survey::{claimed_urls, data_of};
+use crate::membership::survey::{claimed_urls, data_of, own_urls};
 use crate::platform::runtime::disk::Reader;
 
 /// How the start continues.
@@ -175,7 +175,7 @@ impl Gate<'_> {
             return;
         }
 
-        lineage.epoch_start = Some(EpochStart::forced(own.epoch()));
+        lineage.epoch_start = Some(EpochStart::forced(own.epoch(), &own_urls(self.config)));
     }
 
     /// Whether this restored member replaces a cluster from which its data descends. It must have

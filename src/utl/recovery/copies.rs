@@ -1,5 +1,6 @@
 //! The copies that a recovery has read, once one of them is chosen.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use norn_node::Member;
@@ -45,6 +46,18 @@ impl Copies {
 
         let later = self.others().filter(is_same_epoch).filter(is_later);
         &later.max_by_key(|other| other.candidate.index).unwrap_or(chosen).candidate.members
+    }
+
+    /// The IDs of the other clusters that the named copies belong to, or have stopped for.
+    pub(super) fn other_clusters(&self) -> Vec<u64> {
+        let named = || [&self.chosen].into_iter().chain(&self.named);
+        let successors = named().filter_map(|copy| copy.candidate.lineage.successor.as_ref());
+
+        let mut clusters: BTreeSet<u64> = successors.map(|successor| successor.cluster).collect();
+        clusters.extend(named().filter_map(|copy| copy.contents.epoch.cluster));
+        clusters.extend(self.chosen.unserved_start().iter().flat_map(|start| &start.given_up));
+
+        clusters.into_iter().filter(|id| Some(*id) != self.chosen.contents.epoch.cluster).collect()
     }
 
     /// The member that a server would start on in this directory.

@@ -280,13 +280,18 @@ fn check_meeting(own: &State, other: &State, is_registered: bool) {
     let has_taken_over = |beyond: &[Ancestor]| beyond.iter().all(|later| later.has_taken_over);
     let has_served_the_data = other.ancestors_beyond(own).is_some_and(has_taken_over);
     let is_later = other.lineage.cluster > own.lineage.cluster;
-    let is_in_place = is_registered || !own.has_moved;
+
+    let is_recovery = other.ancestry.len() > 1 && !other.ancestry.last().unwrap().is_separate;
+    let is_rival = !own.has_moved && is_recovery && other.ancestors_beyond(own).is_some();
+    let is_made_from_own = own.ancestors_beyond(other).is_some_and(<[Ancestor]>::is_empty);
+    let is_in_place = is_registered || (is_rival && is_made_from_own);
 
     let stops = matches!(decide(&situation), Verdict::Stop(_));
     assert_eq!(stops, is_in_place && has_served_the_data && is_later, "whether the member stops");
 
     let reports = !find_other_clusters(&situation).is_empty();
-    assert_eq!(reports, is_in_place || (has_served_the_data && !is_later), "whether it reports");
+    let has_returned = has_served_the_data && !is_later;
+    assert_eq!(reports, is_registered || is_rival || has_returned, "whether it reports");
 }
 
 fn run(steps: &[(Index, Step)]) {

@@ -136,6 +136,7 @@ impl RecoveryPlan {
 
         let start = EpochStart {
             is_recovery: !is_copy,
+            given_up: copies.other_clusters(),
             is_earlier_on_purpose: line.is_set("to")
                 || unserved.is_some_and(|start| start.is_earlier_on_purpose),
             ..EpochStart::restored(source, revisions.first, now, revisions.highest_known)
@@ -258,7 +259,11 @@ fn assert_invariants(start: &EpochStart, revisions: &Revisions, copies: &Copies)
         // Only damage can yield a revision that nothing exceeds.
         let exceeds = |revision: i64| revision > highest || revision == i64::MAX;
         assert!(start.time.is_some_and(exceeds), "the epoch is not later than {}", copy.label());
-        assert!(revisions.is_given || exceeds(revisions.first), "{} has used its revision", copy.label());
+        assert!(
+            revisions.is_given || exceeds(revisions.first),
+            "{} has used its revision",
+            copy.label()
+        );
     }
 }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use norn_command::table::render;
 use norn_go as go;
-use norn_membership::{first_revision, shell_path};
+use norn_membership::{Lineage, Position, first_revision, shell_path};
+use norn_node::LINEAGE_FILE;
 
 use super::candidate::{self, Candidate, DataLoss};
 use super::contents::{Contents, Precision, Surplus};
@@ -61,6 +62,13 @@ pub(super) fn table(inputs: &[RecoveryInput]) -> String {
             shell_path(&location.member_dir().join("wal"))
         );
     }
+
+    for location in inputs.iter().filter_map(RecoveryInput::location) {
+        let file = location.member_dir().join(LINEAGE_FILE);
+        if std::fs::read(&file).is_ok_and(|json| Lineage::from_json(&json).is_err()) {
+            add_line!(text, "Warning: {} is damaged, so its epochs are unknown.", file.display());
+        }
+    }
     text
 }
 
@@ -99,7 +107,7 @@ pub(super) fn why_unordered(one: &Contents, other: &Contents) -> &'static str {
         None => "they belong to different clusters, and have no write in common",
         Some(None) => "their clusters have parted, and one was forced at an unknown time",
         Some(Some(Ordering::Equal)) => "each has writes that the other lacks",
-        Some(Some(_)) => "the later cluster was restored beside the other, and may be for staging",
+        Some(Some(_)) => "the later cluster was made beside the other, and may be for staging",
     }
 }
 
@@ -248,7 +256,9 @@ fn describe_unseen_loss(text: &mut String, copies: &Copies) {
 fn unseen_loss(copies: &Copies) -> DataLoss {
     let chosen = &copies.chosen;
     let cluster_of = |input: &RecoveryInput| {
-        let is_intact = input.salvaged().is_none() && input.unserved_start().is_none();
+        let is_restored =
+            input.contents.epoch.position.is_some_and(Position::is_before_first_leader);
+        let is_intact = input.salvaged().is_none() && !is_restored;
         input.candidate.member.filter(|_| is_intact).map(|own| own.cluster_id)
     };
     if cluster_of(chosen).is_none() {

@@ -84,7 +84,8 @@ fn damage(files: &mut Files, dir: &str, foreign: &Files, seed: &mut u64) {
 
 #[tokio::test]
 async fn salvage_invents_nothing_and_admits_every_loss() {
-    let seeds = std::env::var("NORN_DAMAGE_SEEDS").map_or(DEFAULT_SEEDS, |count| count.parse().unwrap());
+    let seeds =
+        std::env::var("NORN_DAMAGE_SEEDS").map_or(DEFAULT_SEEDS, |count| count.parse().unwrap());
     let (server, truth) = write_history("own").await;
     let (stranger, _) = write_history("foe").await;
 

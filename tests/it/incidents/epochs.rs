@@ -154,3 +154,26 @@ fn recovery_drops_the_space_alarm_of_an_old_member() {
     server.wait_ready();
     site.shell.sh(&format!("{ctl} put k v"));
 }
+
+/// Only the first recovery's source knows the hosts of the old majority.
+#[test]
+fn second_recovery_on_a_new_host_still_reports_the_first_cluster() {
+    let mut site = Site::start(Mode::Join);
+    site.survive_on(2, |site| site.kill_hosts(0..3));
+
+    let new = site.add_host("n4");
+    let (list, url) = (site.list([new]), site.hosts[new].peer_url());
+    site.hosts[new].set("initial-cluster", list);
+
+    let copy = site.hosts[2].data_dir().display().to_string();
+    let identity = format!("--name n4 --initial-advertise-peer-urls {url}");
+    for arguments in
+        [format!("{copy} --data-dir /var/lib/norn/data {identity}"), "/var/lib/norn/data".into()]
+    {
+        site.recover(new, &arguments);
+        site.hosts[new].start();
+    }
+
+    site.start_hosts([0, 1]);
+    site.hosts[new].wait_for_metric("norn_other_clusters", 1.0);
+}

@@ -32,7 +32,7 @@ const ADVICE_IS_SAFE: &str = "Following the advice loses no write that some disk
 const REVISIONS_RISE: &str =
     "A client never sees a revision in two clusters, and never waits for one that will not come.";
 const SPLIT_IS_REPORTED: &str =
-    "Two clusters that have reached each other do not both serve, unless both report it.";
+    "Two clusters that have reached each other do not both serve, unless that is reported.";
 
 /// Follows the advice of the listed members until they are one cluster, and checks its data.
 pub(super) async fn follow_advice(site: &mut Site) -> CheckResult {
@@ -217,12 +217,16 @@ pub(super) async fn watch_for_silent_splits(deployment: Rc<Deployment>) {
         sleep(LOOK_INTERVAL).await;
 
         let mut silent = BTreeSet::new();
-        for pair in linked_clusters(&deployment) {
-            // A rehearsal that only lists the members of production is no concern of theirs.
-            let is_rehearsal = deployment.rehearsals.borrow().contains(&pair.0);
-            if !reports_split(&deployment, pair.0).await
-                || !(is_rehearsal || reports_split(&deployment, pair.1).await)
-            {
+        for (pair, is_registered) in linked_clusters(&deployment) {
+            let first_reports = reports_split(&deployment, pair.0).await;
+            let second_reports = reports_split(&deployment, pair.1).await;
+
+            // A copy at a URL that is only listed must not alarm the cluster that it is from.
+            let is_reported = match is_registered {
+                true => first_reports && second_reports,
+                false => first_reports || second_reports,
+            };
+            if !is_reported {
                 silent.insert(pair);
             }
         }
@@ -242,8 +246,8 @@ fn serving_cluster(pod: &Pod) -> Option<u64> {
 }
 
 /// The pairs of serving clusters in which the list or the membership of the first leads to the
-/// second.
-fn linked_clusters(deployment: &Deployment) -> BTreeSet<(u64, u64)> {
+/// second, each with whether the membership does.
+fn linked_clusters(deployment: &Deployment) -> BTreeSet<((u64, u64), bool)> {
     let mut pairs = BTreeSet::new();
     if deployment.is_partitioned.get() {
         return pairs;
@@ -254,14 +258,16 @@ fn linked_clusters(deployment: &Deployment) -> BTreeSet<(u64, u64)> {
 
     for pod in &pods {
         let members = &pod.status.as_ref().expect("it serves").members;
-        let is_known = |other: &&Pod| {
-            let is_member = members.iter().any(|member| member.peer_urls == [other.entry.url()]);
-            other.is_current && (is_member || pod.spec.list.contains(&other.entry))
-        };
-
-        let clusters = pods.iter().filter(is_known).filter_map(serving_cluster);
         let own = serving_cluster(pod).expect("it serves");
-        pairs.extend(clusters.filter(|other| *other != own).map(|other| (own, other)));
+
+        for other in pods.iter().filter(|other| other.is_current) {
+            let cluster = serving_cluster(other).expect("it serves");
+            let is_member = members.iter().any(|member| member.peer_urls == [other.entry.url()]);
+
+            if cluster != own && (is_member || pod.spec.list.contains(&other.entry)) {
+                pairs.insert(((own, cluster), is_member));
+            }
+        }
     }
 
     pairs

@@ -196,11 +196,11 @@ pub(super) async fn fail_over(site: &mut Site) -> CheckResult {
     let has_stopped = |host: &Host| site.deployment.pod(*host).is_superseded;
     site.expect(STOPS, "the old members stop", || old.iter().all(has_stopped)).await?;
 
+    let is_saved = |host: &Host| world::is_running(*host) && site.status(*host).is_none();
+    site.expect(STOPS, "they start over", || old.iter().all(is_saved)).await?;
+
     // They remember it, also while their successor is down.
     if site.rng.chance_permille(500) {
-        let is_saved = |host: &Host| world::is_running(*host) && site.status(*host).is_none();
-        site.expect(STOPS, "they start over", || old.iter().all(is_saved)).await?;
-
         site.stop_all(&hosts);
         site.start_all(old);
 
