@@ -496,7 +496,12 @@ fn for_unusable_member(situation: &Situation) -> Advice {
             format!("To replace this member, {}", instructions::replace(situation, host, data));
 
         if available.is_some() || data.epoch_start.is_none() {
-            return advice(Remedy::Replace, own, finding, steps);
+            let instruction = format!(
+                "{steps}. That gives up any write that only this member has, as after a recovery on \
+                 its host. To see such writes, first pass its data directory and a snapshot of that \
+                 cluster to nornutl recover"
+            );
+            return advice(Remedy::Replace, own, finding, instruction);
         }
 
         let finding = format!(

@@ -280,6 +280,20 @@ impl Fork<'_> {
             }
         }
     }
+
+    /// Like [`Fork::order`], but `None` unless the later epoch was meant to replace the earlier. A
+    /// restore replaces at most its ancestors, because it may just be a look at an old backup.
+    pub fn intended_order(&self) -> Option<Ordering> {
+        let order = self.order()?;
+        let (later, earlier) =
+            if order.is_gt() { (&self.own, &self.other) } else { (&self.other, &self.own) };
+
+        let is_recovery =
+            |epoch: &&Epoch| epoch.start.as_ref().is_some_and(|start| start.is_recovery);
+        let replaces_branch = earlier.later.is_empty() || later.later.iter().any(is_recovery);
+
+        (replaces_branch && later.later.iter().all(|epoch| epoch.is_replacement())).then_some(order)
+    }
 }
 
 impl<'a> Branch<'a> {
@@ -299,10 +313,5 @@ impl<'a> Branch<'a> {
     pub(crate) fn has_taken_over(&self) -> bool {
         let mut restored = self.later.iter().filter(|epoch| !epoch.is_forced());
         restored.all(|epoch| epoch.start.as_ref().is_some_and(|start| start.takes_over))
-    }
-
-    /// Whether each later epoch was meant to do so.
-    pub fn is_replacement(&self) -> bool {
-        self.later.iter().all(|epoch| epoch.is_replacement())
     }
 }

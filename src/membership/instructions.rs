@@ -138,10 +138,11 @@ pub(crate) fn recover(survivor: &Server) -> String {
     let dir = shell_word(data_dir(survivor));
     let mut command = format!("nornutl recover {dir}");
 
-    // The command reads the WAL through the link.
+    // The command reads the WAL through the link. An interrupted one may have redirected that.
     if let Some(wal_dir) = survivor.wal_dir.as_deref().map(shell_word) {
         let link = shell_word(&format!("{}/member/wal", data_dir(survivor)));
-        command = format!("ln -sfT {wal_dir} {link} && {command} --wal-dir {wal_dir}");
+        command =
+            format!("(test -L {link} || ln -sT {wal_dir} {link}) && {command} --wal-dir {wal_dir}");
     }
 
     // The command replaces a directory without a WAL only if it is told to.

@@ -2,6 +2,7 @@
 //!
 //! The file is optional. etcd neither writes nor reads it, and a member without it only knows less.
 
+use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 
 use crate::epoch::{Epoch, EpochStart};
@@ -10,6 +11,10 @@ use crate::epoch::{Epoch, EpochStart};
 pub const HISTORY_BUCKET: &str = "norn";
 /// The key of that record.
 pub const HISTORY_KEY: &[u8] = b"history";
+
+/// Begins the last field of the file, which has the CRC-32C of the text before it. Releases up to
+/// 0.5.0 neither write nor read it.
+const CHECKSUM_FIELD: &str = r#","checksum":"#;
 
 /// The cluster that has taken the place of a member's own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -105,11 +110,25 @@ impl Lineage {
     /// # Errors
     /// The file is corrupt.
     pub fn from_json(json: &[u8]) -> Result<Lineage, serde_json::Error> {
+        let text = String::from_utf8_lossy(json);
+        if let Some((fields, _)) = text.rsplit_once(CHECKSUM_FIELD)
+            && text.trim_end() != with_checksum(fields)
+        {
+            return Err(serde_json::Error::custom("its checksum is wrong"));
+        }
+
         serde_json::from_slice(json)
     }
 
     /// The contents of the file.
     pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("plain data has a JSON form")
+        let json = serde_json::to_string(self).expect("plain data has a JSON form");
+
+        with_checksum(json.strip_suffix('}').expect("it is an object")).into_bytes()
     }
+}
+
+/// Completes an object that lacks its closing brace.
+fn with_checksum(fields: &str) -> String {
+    format!("{fields}{CHECKSUM_FIELD}{}}}", crc32c::crc32c(fields.as_bytes()))
 }

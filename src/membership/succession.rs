@@ -49,10 +49,11 @@ fn succeeds(peer: &Server, other: &Data, own: &Data) -> bool {
 
     // Where no member is registered, only a recovery counts whose operator has known this cluster.
     let mut starts = other_epoch.history().filter_map(|epoch| epoch.start.as_deref());
-    let has_known =
-        fork.own.departure().is_none() || starts.any(|start| start.given_up.contains(&own.cluster));
-    let is_in_place =
-        own.member_at(&peer.peer_urls).is_some() || (has_known && is_rival(peer, other, own));
+    let is_given_up = starts.any(|start| start.given_up.contains(&own.cluster));
+    let is_descendant = fork.own.departure().is_none();
+    let is_in_place = own.member_at(&peer.peer_urls).is_some()
+        || is_given_up
+        || (is_descendant && peer.is_listed && is_rival(other, own));
 
     fork.order() == Some(Ordering::Less)
         && fork.other.has_taken_over()
@@ -60,13 +61,12 @@ fn succeeds(peer: &Server, other: &Data, own: &Data) -> bool {
         && !own.may_only_repeat_ids_of(fork.other.common)
 }
 
-/// Whether a related recovery runs where a listed member has yet to join. Once a member was
-/// removed, the list may just be outdated.
-fn is_rival(peer: &Server, other: &Data, own: &Data) -> bool {
-    let is_awaited = peer.is_listed && !own.has_removed_members;
+/// Whether `other` is a related recovery that may have the clients of `own`. A cluster that has
+/// removed a member may have left the host of `other` on purpose.
+fn is_rival(other: &Data, own: &Data) -> bool {
     let is_recovery = other.epoch_start.as_ref().is_some_and(|start| start.is_recovery);
 
-    is_awaited && is_recovery && own.epoch().fork(&other.epoch()).is_some()
+    is_recovery && !own.has_removed_members && own.epoch().fork(&other.epoch()).is_some()
 }
 
 /// Whether a member that has always been alone ran in the cluster of `data` before. It has then
@@ -91,9 +91,7 @@ pub fn find_other_clusters(situation: &Situation) -> Vec<&Server> {
         own.is_foreign(data) || (situation.has_met_other_log && has_other_leader)
     };
     let may_share_clients = |(peer, data): &(&Server, &Data)| {
-        own.member_at(&peer.peer_urls).is_some()
-            || is_rival(peer, data, own)
-            || has_returned(data, own)
+        own.member_at(&peer.peer_urls).is_some() || is_rival(data, own) || has_returned(data, own)
     };
 
     let others = situation.available_peers().filter(is_other).filter(may_share_clients);

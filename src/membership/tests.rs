@@ -316,9 +316,9 @@ fn copy_or_stranger_on_a_retired_host_is_neither_obeyed_nor_reported() {
     }
 }
 
-/// `a` was recovered, and still lists `c`, where another copy of the old cluster is then started.
+/// `a` was recovered, and still queries `c`, where another copy of the old cluster then starts.
 #[test]
-fn sibling_at_a_listed_url_stops_only_a_cluster_that_its_operator_has_given_up() {
+fn sibling_at_a_former_url_stops_only_a_cluster_that_its_operator_has_given_up() {
     let at_time = |name, from, time| {
         let mut data = recovered(name, &old(from, 7), Activity::Running);
         data.epoch_start.as_mut().unwrap().time = Some(time);
@@ -333,9 +333,13 @@ fn sibling_at_a_listed_url_stops_only_a_cluster_that_its_operator_has_given_up()
         let start = later.epoch_start.as_mut().unwrap();
         (start.is_recovery, start.given_up) = (is_recovery, given_up);
 
-        let situation = situation(Mode::Join, [has(own.clone()), silent(), has(later)]);
-        assert_eq!(find_successor(&situation).is_some(), stops);
-        assert_eq!(find_other_clusters(&situation).len(), usize::from(is_recovery));
+        let mut situation = situation(Mode::Join, [has(own.clone()), silent(), has(later)]);
+        for is_listed in [true, false] {
+            situation.peers[1].is_listed = is_listed;
+
+            assert_eq!(find_successor(&situation).is_some(), stops);
+            assert_eq!(find_other_clusters(&situation).len(), usize::from(is_recovery));
+        }
     }
 }
 
@@ -346,7 +350,10 @@ fn force_at_another_url_may_be_a_copy() {
         let forced = Data { epoch_start: Some(start), ..old(1, 9) }.epoch();
 
         assert_eq!(forced.recovered_sources().count(), sources);
-        assert_eq!(forced.fork(&old(2, 8).epoch()).unwrap().own.is_replacement(), sources == 1);
+        assert_eq!(
+            forced.fork(&old(2, 8).epoch()).unwrap().intended_order().is_some(),
+            sources == 1
+        );
     }
 }
 
@@ -434,6 +441,21 @@ fn record_of_release_0_5_is_read_and_written_unchanged() {
 
     let original: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!(serde_json::to_value(&start).unwrap(), original);
+}
+
+#[test]
+fn no_flipped_bit_changes_what_a_lineage_says() {
+    let successor = Successor { cluster: NEW, peer_urls: urls("b"), revision: 7 };
+    let lineage = Lineage { successor: Some(successor), ..Lineage::new(OLD) };
+    let json = lineage.to_json();
+    assert_eq!(Lineage::from_json(&json).unwrap(), lineage);
+
+    for bit in 0..8 * json.len() {
+        let mut damaged = json.clone();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+
+        assert!(Lineage::from_json(&damaged).ok().is_none_or(|read| read == lineage), "bit {bit}");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use norn_archive::ports::Host as _;
 use norn_archive::{Error, Health, LeftOut, Point};
 use norn_command::exit::{self, CommandResult};
+use norn_membership::shell_word;
 use serde_json::{Value, json};
 
 use crate::arguments::Arguments;
@@ -36,15 +37,25 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
         host.end_progress();
     }
 
+    let target = shell_word(args.target()?);
+    let left_out = result.iter().flat_map(|health| &health.left_out);
+    let notes: Vec<String> = left_out.map(|left_out| describe(left_out, &target)).collect();
+
     let warning = host.store_warning();
     if is_json {
         let mut status = to_json(&result, is_stalled);
         if let Some(warning) = warning {
             status["warning"] = warning.into();
         }
+        if !notes.is_empty() {
+            status["notes"] = notes.into();
+        }
         println!("{status}");
     } else {
         println!("{}", to_text(&result, is_stalled));
+        for note in notes {
+            println!("Note: {note}.");
+        }
         if let Some(warning) = warning {
             println!("Warning: {warning}.");
         }
@@ -80,14 +91,13 @@ fn to_text(result: &Result<Health, Error>, is_stalled: bool) -> String {
         latest.revision, latest.time
     );
     text.extend(problems.iter().map(|problem| format!("\nUnusable, but not needed: {problem}")));
-    text.extend(health.left_out.iter().map(|left_out| format!("\nNote: {}", describe(left_out))));
     text
 }
 
-fn describe(LeftOut { timeline, revisions }: &LeftOut) -> String {
+fn describe(LeftOut { timeline, revisions }: &LeftOut, target: &str) -> String {
     format!(
         "the last recovery has left out revisions {} to {} of timeline {timeline}. `nornbackup diff \
-         --timeline {timeline} --from {}` shows them",
+         {target} --timeline {timeline} --from {}` shows them",
         revisions.start(),
         revisions.end(),
         revisions.start() - 1
@@ -109,9 +119,6 @@ fn to_json(result: &Result<Health, Error>, is_stalled: bool) -> Value {
         "unusable": health.problems.iter().map(ToString::to_string).collect::<Vec<_>>(),
     });
 
-    if !health.left_out.is_empty() {
-        status["notes"] = health.left_out.iter().map(describe).collect();
-    }
     if is_stalled {
         status["error"] = explain_stall(health).into();
     }

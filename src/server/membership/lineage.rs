@@ -18,7 +18,7 @@ fn file() -> FileName {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "member/{LINEAGE_FILE} is damaged ({0}). It records the cluster's recoveries, and whether this member has stopped \
-     for another cluster. If it has not, move the file away, or replace it with another member's. \
+     for another cluster. If the cluster has never been recovered or restored, move the file away. \
      Otherwise {REMEDY}"
 )]
 pub(crate) struct DamagedLineage(String);

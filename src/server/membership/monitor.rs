@@ -225,8 +225,10 @@ async fn record_other_clusters(
         found.record(data.cluster, peer.peer_urls.first().cloned());
 
         // Tell a peer with the same cluster ID about the conflict. It would otherwise have no
-        // reason to survey this member. A forced copy at another URL is no concern of that peer.
-        if data.cluster == own.cluster && own.members.iter().any(is_this_server) {
+        // reason to survey this member. A forced copy is no concern of a peer that it does not
+        // list, or if it runs at another URL.
+        let is_known = peer.is_listed || own.members.iter().any(|own| own.is_at(&peer.peer_urls));
+        if data.cluster == own.cluster && is_known && own.members.iter().any(is_this_server) {
             let url = own_urls(config).pop();
             let origin = Origin { cluster: own.cluster, url, is_foreign: true };
             let sender = Sender { id: own.member, claims: false };

@@ -170,7 +170,7 @@ fn is_given_up(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
 /// Whether the cluster of `one` has taken the place of that of `other`.
 fn has_later_epoch(one: &RecoveryInput, other: &RecoveryInput) -> bool {
     let fork = one.contents.epoch.last_served().fork(other.contents.epoch.last_served());
-    fork.is_some_and(|fork| fork.order() == Some(Ordering::Greater) && fork.own.is_replacement())
+    fork.is_some_and(|fork| fork.intended_order() == Some(Ordering::Greater))
 }
 
 /// Names the writes that the new cluster lacks, whether or not a copy has them.

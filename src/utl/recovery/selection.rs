@@ -40,11 +40,9 @@ fn compare(one: &Contents, other: &Contents) -> Option<Ordering> {
         return compare_writes(one, other);
     };
 
-    // A restore at other addresses may be the cluster's new home, or a copy for staging.
-    match fork.order()? {
-        Ordering::Greater => fork.own.is_replacement().then_some(Ordering::Greater),
-        Ordering::Less => fork.other.is_replacement().then_some(Ordering::Less),
+    match fork.intended_order()? {
         Ordering::Equal => compare_writes(one, other),
+        order => Some(order),
     }
 }
 
@@ -345,6 +343,16 @@ mod tests {
 
         assert_eq!(first.surplus_over(&second).after, 10);
         assert_comparison(&first, &second, (5, 11, SECOND));
+    }
+
+    #[test]
+    fn old_backup_on_a_retired_host_is_not_taken_for_the_latest_epoch() {
+        let production = recovered(2, 20, RECOVERED_AT, 5);
+        let mut restored = recovered(3, 10, 2 * RECOVERED_AT, 0);
+
+        let start = restored.epoch.start.as_mut().unwrap();
+        (start.is_recovery, start.takes_over) = (false, true);
+        assert_comparison(&production, &restored, (15, 0, None));
     }
 
     #[test]

@@ -15,18 +15,21 @@ use super::location::{children, is_same_file};
 use crate::files::FileError;
 use crate::files::replace::{rename_no_replace, sync_dir, unused_backup_path};
 
-/// Refuses a directory with a WAL, unless `member` links to it: it may be another member's.
+/// Refuses a directory with files, unless `member` links to it: they may be another member's.
 pub(super) fn check_reusable(wal_dir: &Path, member: &Path) -> CommandResult {
     let link = member.join("wal");
-    let is_segment = |file: &PathBuf| file.extension().is_some_and(|ending| ending == "wal");
+    let is_linked = is_same_file(wal_dir, &link);
 
-    if is_same_file(wal_dir, &link) && !link.is_symlink() {
-        return bad_args("--wal-dir is the default one, inside --data-dir: remove the flag");
+    // A waiting member leaves a temporary file.
+    let is_needed = |file: &PathBuf| file.extension().is_none_or(|ending| ending != "tmp");
+
+    if (is_linked && !link.is_symlink()) || is_same_file(wal_dir, entries::parent(member)) {
+        return bad_args("--wal-dir must name a directory of its own. For the default, omit it");
     }
-    if !is_same_file(wal_dir, &link) && files(wal_dir).iter().any(is_segment) {
+    if !is_linked && files(wal_dir).iter().any(is_needed) {
         return bad_args(format!(
-            "--wal-dir {} has a WAL. If it is that of the member in --data-dir, link it: ln -sT {} {}. \
-             Otherwise name another directory",
+            "--wal-dir {} is not empty. If it has the WAL of the member in --data-dir, link it: ln \
+             -sT {} {}. Otherwise name another directory",
             wal_dir.display(),
             shell_path(wal_dir),
             shell_path(&link)

@@ -192,8 +192,7 @@ fn earlier_timeline_of_a_backup_is_compared() {
     let status = site.run_until_accepted("nornbackup status backup --timeline 2");
     assert!(status.contains("the last recovery has left out revisions"), "{status}");
 
-    let diff = commands(&status)[0].replace("diff", "diff backup");
-    assert!(site.shell.sh(&diff).contains("late"));
+    assert!(site.shell.sh(commands(&status)[0]).contains("late"));
 
     let output = site.recover(0, "/var/lib/norn/data backup");
     assert!(output.contains("in timeline 1 of backup, such as to \"late\""), "{output}");
