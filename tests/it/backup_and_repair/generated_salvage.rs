@@ -77,7 +77,7 @@ fn damage(files: &mut Files, dir: &str, foreign: &Files, seed: &mut u64) {
         0 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 0x10),
         1 => bytes.iter_mut().skip(at).take(SECTOR_BYTES).for_each(|byte| *byte = 0),
         2 => bytes.truncate(at),
-        3 if dir.ends_with("rev") && foreign.contains_key(name) => bytes.clone_from(&foreign[name]),
+        3 if foreign.contains_key(name) => bytes.clone_from(&foreign[name]),
         _ => drop(files.remove(name)),
     }
 }
@@ -98,11 +98,11 @@ async fn salvage_invents_nothing_and_admits_every_loss() {
         let mut files = intact.clone();
         damage(&mut files, "member/rev", &foreign, &mut seed);
 
-        // The WAL could otherwise repair all damage.
+        // The WAL could otherwise repair all damage. Two foreign files could be the majority.
         match number % 3 {
             0 => files.retain(|name, _| !name.starts_with("member/wal")),
-            1 => damage(&mut files, "member/wal", &foreign, &mut seed),
-            _ => damage(&mut files, "member/rev", &foreign, &mut seed),
+            1 => damage(&mut files, "member/wal", &Files::new(), &mut seed),
+            _ => damage(&mut files, "member/rev", &Files::new(), &mut seed),
         }
 
         fs::remove_dir_all(server.data_dir()).unwrap();

@@ -122,6 +122,11 @@ impl SalvagedLog {
         let mut damage = Vec::new();
         let names = list(disk, dir, &mut damage);
         let manifest = match read_manifest(disk, dir) {
+            Ok(manifest) if is_outvoted(disk, dir, &names, &manifest) => {
+                let what = "it is another store's, so it is not used";
+                damage.push(Damage::whole_file(&checkpoint::checkpoint_file(dir), what));
+                None
+            }
             Ok(manifest) => Some(manifest),
             Err(found) => {
                 damage.push(found);
@@ -250,7 +255,7 @@ impl<D: DiskRead> Scanner<'_, D> {
         let mut bytes = read_file(self.disk, &file, &mut self.log.damage);
 
         // It is not known which file is the foreign one, so neither may pass for data.
-        if bytes.as_ref().is_some_and(|bytes| self.is_foreign(name, bytes, &dead_records)) {
+        if bytes.is_some() && self.is_foreign(name, &dead_records) {
             let what = "it, its .live file or the checkpoint is another store's, so it is not used";
             self.log.damage.push(Damage::whole_file(&file, what));
             bytes = None;
@@ -331,22 +336,16 @@ impl<D: DiskRead> Scanner<'_, D> {
         self.is_after_collected |= lacks_dead_records;
     }
 
-    /// Whether the checkpoint or the `.live` file describes another segment than these `bytes`.
-    fn is_foreign(&self, name: SegmentName, bytes: &[u8], dead_records: &DeadRecords) -> bool {
-        let is_other = |end: u64, chain: u32| {
-            binding::is_other_segment(self.disk, &name.file(self.dir), name, end, chain) == Ok(true)
-        };
-        let contradicts = |manifest: &Manifest| {
-            let header = bytes.get(..SEGMENT_HEADER_BYTES as usize).unwrap_or_default();
-            let first_chain = chain_of_header(header, name);
-            let is_active = name == SegmentName::appended(manifest.segment);
+    /// Whether the checkpoint or the `.live` file describes another segment than this one.
+    fn is_foreign(&self, name: SegmentName, dead_records: &DeadRecords) -> bool {
+        let is_in_manifest = |manifest| !contradicts(self.disk, self.dir, name, manifest);
+        if !self.manifest.as_ref().is_none_or(is_in_manifest) {
+            return true;
+        }
 
-            first_chain.is_some_and(|chain| binding::has_other_salt(name, chain, manifest.salt))
-                || (is_active && is_other(manifest.offset, manifest.chain))
-        };
-
-        self.manifest.as_ref().is_some_and(contradicts)
-            || matches!(dead_records, DeadRecords::Listed { covers, chain, .. } if is_other(*covers as u64, *chain))
+        let DeadRecords::Listed { covers, chain, .. } = *dead_records else { return false };
+        let file = name.file(self.dir);
+        binding::is_other_segment(self.disk, &file, name, covers as u64, chain) == Ok(true)
     }
 
     /// Begins a gap if a segment's header does not continue the checksum chain. A collected segment
@@ -507,6 +506,36 @@ impl<D: DiskRead> Scanner<'_, D> {
         let covers = segment.bytes as usize;
         Ok(DeadRecords::Listed { live: segment.slots.to_vec(), covers, chain: segment.chain })
     }
+}
+
+/// Whether a segment and a checkpoint are of different stores.
+fn contradicts(
+    disk: &impl DiskRead,
+    dir: &FileName,
+    name: SegmentName,
+    manifest: &Manifest,
+) -> bool {
+    let file = name.file(dir);
+    let header = disk.read_at(&file, 0, SEGMENT_HEADER_BYTES as usize).unwrap_or_default();
+    let first_chain = chain_of_header(&header, name);
+    if first_chain.is_some_and(|chain| binding::has_other_salt(name, chain, manifest.salt)) {
+        return true;
+    }
+
+    name == SegmentName::appended(manifest.segment)
+        && binding::is_other_segment(disk, &file, name, manifest.offset, manifest.chain) == Ok(true)
+}
+
+/// Whether several segments contradict the checkpoint. It would otherwise cost all their records.
+fn is_outvoted(
+    disk: &impl DiskRead,
+    dir: &FileName,
+    names: &[String],
+    manifest: &Manifest,
+) -> bool {
+    let segments = names.iter().filter_map(|name| SegmentName::parse(name));
+
+    segments.filter(|name| contradicts(disk, dir, *name, manifest)).count() > 1
 }
 
 /// The segments that the log consists of, in order, whether their files exist or not.
