@@ -222,7 +222,7 @@ impl State {
     }
 
     fn is_at_least_as_late_as(&self, other: &State) -> bool {
-        let Some(beyond) = self.ancestors_beyond(other) else { return other.writes.is_empty() };
+        let Some(beyond) = self.ancestors_beyond(other) else { return other.records.is_empty() };
         if self.lineage.cluster == other.lineage.cluster {
             return self.revision >= other.revision;
         }
@@ -333,6 +333,8 @@ fn run(steps: &[(Index, Step)]) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
     #[test]
     fn choice_loss_stops_and_reports_follow_the_true_history(steps in steps()) {
         run(&steps);
