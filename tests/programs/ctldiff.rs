@@ -23,7 +23,7 @@ use norn_tests::diff::{self, Counts, Servers};
 use norn_tests::program;
 
 use crate::ctldiff::environment::Environment;
-use crate::ctldiff::normal::normalize_output;
+use crate::ctldiff::normal::{expect_documented_differences, normalize_output};
 use crate::ctldiff::script::ScriptLine;
 use crate::ctldiff::side::{ScriptRunner, Tools};
 
@@ -197,7 +197,8 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> Counts {
     for (position, line) in lines.iter().enumerate() {
         let Some(theirs) = etcd.outputs.get(&position) else { continue };
         let Some(ours) = norn.outputs.get(&position) else { continue };
-        let theirs = normalize_output(theirs, &etcd, scenario);
+        let mut theirs = normalize_output(theirs, &etcd, scenario);
+        expect_documented_differences(&line.step, &mut theirs);
         let ours = normalize_output(ours, &norn, scenario);
         compared += 1;
 

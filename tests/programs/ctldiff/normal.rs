@@ -4,8 +4,9 @@
 
 use std::sync::LazyLock;
 
-use regex::Regex;
+use regex::{Captures, Regex};
 
+use crate::ctldiff::script::Step;
 use crate::ctldiff::side::{CommandOutput, RunResult};
 use crate::ctldiff::{AllowedVariation, Scenario};
 
@@ -88,6 +89,11 @@ static FILE: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
 static STATUS_CELL: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"^(\d+|\d+(\.\d+)? ?[kMG]?B|\d+%)$").expect("a pattern of ours"));
 
+/// The count of keys in the normalized output of `snapshot status`, with the text around it.
+static TOTAL_KEYS: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"(\d+)(, SIZE| \| SIZE|,"totalSize")"#).expect("a pattern of ours")
+});
+
 fn compile(patterns: &[(&str, &'static str)]) -> Vec<(Regex, &'static str)> {
     patterns
         .iter()
@@ -109,6 +115,23 @@ pub(crate) fn normalize_output(
         stdout: normalize_text(&response.stdout, &arguments, run, scenario),
         stderr: normalize_text(&response.stderr, &arguments, run, scenario),
     }
+}
+
+/// Turns etcd's normalized output into what Norn is expected to print.
+///
+/// Only etcdctl 3.5 and older have `snapshot status`. They count the rows of all buckets, and
+/// Norn's snapshots have one more row, which holds the epochs.
+pub(crate) fn expect_documented_differences(step: &Step, etcd: &mut CommandOutput) {
+    let is_ctl = matches!(step, Step::Ctl { .. });
+    if !is_ctl || !etcd.command.starts_with("snapshot status") {
+        return;
+    }
+
+    let add_one = |found: &Captures| {
+        let rows: u64 = found[1].parse().expect("a count of rows");
+        format!("{}{}", rows + 1, &found[2])
+    };
+    etcd.stdout = TOTAL_KEYS.replace(&etcd.stdout, add_one).into_owned();
 }
 
 fn normalize_text(text: &str, arguments: &[&str], run: &RunResult, scenario: &Scenario) -> String {
