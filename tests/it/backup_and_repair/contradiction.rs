@@ -28,9 +28,10 @@ async fn diverged_cluster(etcd: &Path, changed: &str, value_bytes: usize) -> Clu
         client.put(put(&format!("large-{number}"), &"v".repeat(value_bytes))).await.unwrap();
     }
     cluster.assert_same_hash().await;
-    cluster.servers.iter_mut().for_each(|server| {
-        server.terminate();
-    });
+
+    // A graceful stop would transfer the leadership, and leave the members with different logs.
+    cluster.servers[..2].iter_mut().for_each(Server::kill);
+    cluster.servers[2].terminate();
 
     let file = cluster.servers[2].data_dir().join("member/snap/db");
     let pattern = regex::bytes::Regex::new(changed).unwrap();
@@ -45,6 +46,18 @@ fn launch_as_norn(server: &mut Server) {
     server.setup.binary = server_path().to_owned();
     server.setup.flags.push(format!("--audit-log={}", server.dir().join("audit").display()));
     server.launch();
+}
+
+/// Starts the wrong member as a follower of etcd, and waits until it has been contradicted. As the
+/// first leader, it could send its store to a slow member before the first comparison.
+async fn launch_beside_etcd(cluster: &mut Cluster) {
+    cluster.servers[..2].iter_mut().for_each(Server::launch);
+
+    let client = cluster.servers[0].client();
+    until_async("a write", TIMEOUT, async || client.put(put("k", "v")).await.ok()).await;
+
+    launch_as_norn(&mut cluster.servers[2]);
+    cluster.servers[2].wait_log("the contradicted store is not replaced");
 }
 
 /// Whether a member has recorded that it has sent a whole snapshot.
@@ -91,9 +104,7 @@ async fn wrong_value_or_role_is_replaced_by_the_majoritys() {
 async fn member_that_cannot_repair_itself_votes_but_serves_nobody() {
     let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
     let mut cluster = diverged_cluster(&etcd, "amount-1000", 1).await;
-    cluster.servers[..2].iter_mut().for_each(Server::launch);
-    launch_as_norn(&mut cluster.servers[2]);
-    cluster.servers[2].wait_log("the contradicted store is not replaced");
+    launch_beside_etcd(&mut cluster).await;
 
     // No majority is left to repeat the verdict, so the member must have stored it.
     cluster.servers[1].kill();
@@ -117,11 +128,8 @@ async fn contradicted_leader_spreads_no_data_and_resigns() {
     let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
     let mut cluster = diverged_cluster(&etcd, "amount-1000", 1).await;
 
-    // A leader with such a short log could replace the wrong store before it is compared.
     cluster.servers[2].setup.flags.push("--snapshot-catchup-entries=1".to_owned());
-    cluster.servers[..2].iter_mut().for_each(Server::launch);
-    launch_as_norn(&mut cluster.servers[2]);
-    cluster.servers[2].wait_log("the contradicted store is not replaced");
+    launch_beside_etcd(&mut cluster).await;
 
     cluster.servers[1].kill();
     let client = cluster.servers[0].client();
