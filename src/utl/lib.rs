@@ -10,5 +10,5 @@ pub mod data_dir;
 mod files;
 mod log;
 pub mod recovery;
-mod salvage;
+pub mod salvage;
 pub mod snapshot;

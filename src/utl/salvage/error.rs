@@ -13,7 +13,7 @@ use crate::files::FileError;
 
 /// Why a data directory cannot be salvaged.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SalvageError {
+pub enum SalvageError {
     /// The directory has no key and no WAL entry that can be used.
     #[error(
         "{}: no readable data in member/rev or member/snap, and no WAL that begins with the \
@@ -21,6 +21,14 @@ pub(crate) enum SalvageError {
         data_dir.display()
     )]
     NothingReadable { data_dir: PathBuf },
+    /// Files of another store were copied into the directory.
+    #[error(
+        "{} has files of two stores: {}. Nothing shows which are this member's. Move those that \
+         were copied there to another place, and run this command again",
+        data_dir.display(),
+        pairs.join("; ")
+    )]
+    TwoStores { data_dir: PathBuf, pairs: Vec<String> },
     /// The result would have authentication off, and the member may have had it on.
     #[error(
         "{path}: changes to users and roles are lost, and authentication may have been on. The \

@@ -14,5 +14,6 @@ mod salvaged;
 mod store;
 
 pub(crate) use command::run;
-pub(crate) use error::SalvageError;
-pub(crate) use salvaged::{AuthLossPolicy, SalvagedData};
+pub use error::SalvageError;
+pub use report::Report;
+pub use salvaged::{AuthLossPolicy, SalvagedData};

@@ -18,16 +18,16 @@ use crate::bbolt::DatabaseError;
 
 /// Lines for the operator, by section. Keys are quoted and escaped.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub struct Report {
     pub(super) damage: Vec<String>,
     pub(super) recovered: Vec<String>,
     pub(super) lost: Vec<String>,
     pub(super) affected_keys: Vec<String>,
     pub(super) unknown: Vec<String>,
     /// Whether data from before the salvaged state is lost, and not only later writes.
-    pub(crate) has_gaps: bool,
+    pub has_gaps: bool,
     /// The revisions that those gaps may have affected.
-    pub(crate) lost_revisions: Vec<RangeInclusive<i64>>,
+    pub lost_revisions: Vec<RangeInclusive<i64>>,
 }
 
 /// The newest record of a key in the salvaged state.
@@ -99,7 +99,7 @@ impl Report {
     }
 
     /// Whether acknowledged writes may be missing.
-    pub(crate) fn may_have_lost_writes(&self) -> bool {
+    pub fn may_have_lost_writes(&self) -> bool {
         !(self.lost.is_empty() && self.affected_keys.is_empty() && self.unknown.is_empty())
     }
 

@@ -36,14 +36,14 @@ const ROOT: &str = "root";
 
 /// What to do if the result would have authentication off, and the member may have had it on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AuthLossPolicy {
+pub enum AuthLossPolicy {
     Refuse,
     Accept,
 }
 
 /// Everything that could be read from a data directory.
-pub(crate) struct SalvagedData {
-    pub(crate) report: Report,
+pub struct SalvagedData {
+    pub report: Report,
     /// The member according to the WAL, if the WAL identifies it.
     pub(crate) identity: Option<MemberIdentity>,
     /// The member's ID according to the WAL, or else to the store.
@@ -54,14 +54,14 @@ pub(crate) struct SalvagedData {
 
 impl SalvagedData {
     /// Reads a data directory, which the caller has locked, without changing it.
-    pub(crate) fn read(
+    pub fn read(
         paths: &DataDirPaths,
         auth_loss: AuthLossPolicy,
     ) -> Result<SalvagedData, SalvageError> {
         // Nothing writes through this disk. If something did, it would go to the scratch directory.
         let scratch = source::temporary_dir()?;
         let disk = LayeredDisk::overlay(paths.clone(), scratch.path());
-        let mut store = SalvagedStore::scan(&disk, &FileName::new(REV_DIR));
+        let mut store = SalvagedStore::scan(&disk, &FileName::new(REV_DIR))?;
         let mut wal = SalvagedWal::scan(&disk, &FileName::new(WAL_DIR));
         let mut damage = std::mem::take(&mut store.log.damage);
         if offline_member::is_etcd_dir(paths) {
@@ -118,7 +118,7 @@ impl SalvagedData {
     }
 
     /// Writes the database into a temporary directory.
-    pub(crate) fn to_source(&self) -> Result<SourceDatabase, SalvageError> {
+    pub fn to_source(&self) -> Result<SourceDatabase, SalvageError> {
         let scratch = source::temporary_dir()?;
         let path = scratch.path().join("db");
         self.write(&path)?;
@@ -206,7 +206,7 @@ fn read_received_segments(
         return Ok(None);
     }
 
-    let received = SalvagedStore::scan(disk, &dir);
+    let received = SalvagedStore::scan(disk, &dir)?;
     let log = &received.log;
     let is_snapshot =
         |point: &RecoveryPoint| point.applied_index == list.id().index && point.has_all_tables;

@@ -36,12 +36,23 @@ pub(super) fn revision((main, sub): (i64, i64)) -> Revision {
 }
 
 impl<'a> SalvagedStore<'a> {
-    pub(super) fn scan(disk: &'a LayeredDisk, dir: &FileName) -> SalvagedStore<'a> {
+    pub(super) fn scan(
+        disk: &'a LayeredDisk,
+        dir: &FileName,
+    ) -> Result<SalvagedStore<'a>, SalvageError> {
         let mut log = SalvagedLog::scan(disk, dir);
+        if !log.mismatches.is_empty() {
+            let describe = |(one, other): &_| format!("{one} does not belong with {other}");
+            return Err(SalvageError::TwoStores {
+                data_dir: disk.display_path().to_owned(),
+                pairs: log.mismatches.iter().map(describe).collect(),
+            });
+        }
+
         let image = log.index_image.take();
         let image =
             image.and_then(|(main, bytes)| Some((main, norn_node::decode_index_image(&bytes)?)));
-        SalvagedStore { disk, log, image, rebuilt: Records::new() }
+        Ok(SalvagedStore { disk, log, image, rebuilt: Records::new() })
     }
 
     fn read(&self, record: &IntactRecord) -> Result<Bytes, SalvageError> {

@@ -98,11 +98,11 @@ async fn salvage_invents_nothing_and_admits_every_loss() {
         let mut files = intact.clone();
         damage(&mut files, "member/rev", &foreign, &mut seed);
 
-        // The WAL could otherwise repair all damage. Two foreign files could be the majority.
+        // The WAL could otherwise repair all damage.
         match number % 3 {
             0 => files.retain(|name, _| !name.starts_with("member/wal")),
             1 => damage(&mut files, "member/wal", &Files::new(), &mut seed),
-            _ => damage(&mut files, "member/rev", &Files::new(), &mut seed),
+            _ => damage(&mut files, "member/rev", &foreign, &mut seed),
         }
 
         fs::remove_dir_all(server.data_dir()).unwrap();
@@ -135,4 +135,29 @@ async fn salvage_invents_nothing_and_admits_every_loss() {
 
     println!("{complete} salvages were complete, and {incomplete} have admitted a loss");
     assert!(complete > 0 && incomplete > 0, "the damage is always or never repaired");
+}
+
+#[tokio::test]
+async fn foreign_files_that_agree_do_not_outvote_the_members_own() {
+    let (server, _) = write_history("own").await;
+    let (stranger, _) = write_history("foe").await;
+
+    let segments = read_files(&stranger.data_dir()).into_iter();
+    let segments: Files =
+        segments.filter(|(name, _)| name.extension() == Some("seg".as_ref())).collect();
+    assert!(segments.len() > 1, "one segment is no majority");
+    for (name, bytes) in &segments {
+        fs::write(server.data_dir().join(name), bytes).unwrap();
+    }
+
+    let (output, file) = salvage(&server, &[]);
+    assert!(output.stderr.contains("has files of two stores"), "{output:?}");
+    assert!(!file.exists());
+
+    for name in segments.keys() {
+        fs::remove_file(server.data_dir().join(name)).unwrap();
+    }
+    let (output, file) = salvage(&server, &[]);
+    assert!(output.status.success(), "{output:?}");
+    assert!(snapshot_keys(&file).values().all(|value| value.starts_with(b"own ")));
 }

@@ -113,6 +113,9 @@ pub struct SalvagedLog {
     pub collected_up_to: i64,
     /// Every failure that the scan met.
     pub damage: Vec<Damage>,
+    /// Pairs of intact files that belong to different stores. Nothing shows which store is the
+    /// member's own, so the other fields must not be used if there is such a pair.
+    pub mismatches: Vec<(FileName, FileName)>,
     files: Vec<FileName>,
 }
 
@@ -121,18 +124,7 @@ impl SalvagedLog {
     pub fn scan(disk: &impl DiskRead, dir: &FileName) -> SalvagedLog {
         let mut damage = Vec::new();
         let names = list(disk, dir, &mut damage);
-        let manifest = match read_manifest(disk, dir) {
-            Ok(manifest) if is_outvoted(disk, dir, &names, &manifest) => {
-                let what = "it is another store's, so it is not used";
-                damage.push(Damage::whole_file(&checkpoint::checkpoint_file(dir), what));
-                None
-            }
-            Ok(manifest) => Some(manifest),
-            Err(found) => {
-                damage.push(found);
-                None
-            }
-        };
+        let manifest = read_manifest(disk, dir).map_err(|found| damage.push(found)).ok();
         let index_image = read_image(disk, dir, &names, &mut damage);
 
         let log = SalvagedLog {
@@ -142,6 +134,7 @@ impl SalvagedLog {
             index_image,
             collected_up_to: 0,
             damage,
+            mismatches: Vec::new(),
             files: Vec::new(),
         };
         let segments = expected_segments(&names, manifest.as_ref());
@@ -212,6 +205,7 @@ enum DeadRecords {
         live: Vec<Slot>,
         covers: usize,
         chain: u32,
+        version: u32,
     },
     Unknown,
 }
@@ -254,10 +248,10 @@ impl<D: DiskRead> Scanner<'_, D> {
         let mut dead_records = self.read_dead_records(name);
         let mut bytes = read_file(self.disk, &file, &mut self.log.damage);
 
-        // It is not known which file is the foreign one, so neither may pass for data.
-        if bytes.is_some() && self.is_foreign(name, &dead_records) {
-            let what = "it, its .live file or the checkpoint is another store's, so it is not used";
-            self.log.damage.push(Damage::whole_file(&file, what));
+        if bytes.is_some()
+            && let Some(other) = self.find_mismatch(name, &dead_records)
+        {
+            self.log.mismatches.push((file.clone(), other));
             bytes = None;
             dead_records = DeadRecords::Unknown;
         }
@@ -336,16 +330,27 @@ impl<D: DiskRead> Scanner<'_, D> {
         self.is_after_collected |= lacks_dead_records;
     }
 
-    /// Whether the checkpoint or the `.live` file describes another segment than this one.
-    fn is_foreign(&self, name: SegmentName, dead_records: &DeadRecords) -> bool {
-        let is_in_manifest = |manifest| !contradicts(self.disk, self.dir, name, manifest);
-        if !self.manifest.as_ref().is_none_or(is_in_manifest) {
-            return true;
+    /// The checkpoint or the `.live` file, if it describes another segment than this one.
+    fn find_mismatch(&self, name: SegmentName, dead_records: &DeadRecords) -> Option<FileName> {
+        let file = name.file(self.dir);
+        let is_other =
+            |end, chain| binding::is_other_segment(self.disk, &file, name, end, chain) == Ok(true);
+
+        if let Some(manifest) = &self.manifest {
+            let header = self.disk.read_at(&file, 0, SEGMENT_HEADER_BYTES as usize);
+            let first_chain = chain_of_header(&header.unwrap_or_default(), name);
+            let has_other_salt = |chain| binding::has_other_salt(name, chain, manifest.salt);
+
+            let is_last = name == SegmentName::appended(manifest.segment);
+            if first_chain.is_some_and(has_other_salt)
+                || (is_last && is_other(manifest.offset, manifest.chain))
+            {
+                return Some(checkpoint::checkpoint_file(self.dir));
+            }
         }
 
-        let DeadRecords::Listed { covers, chain, .. } = *dead_records else { return false };
-        let file = name.file(self.dir);
-        binding::is_other_segment(self.disk, &file, name, covers as u64, chain) == Ok(true)
+        let DeadRecords::Listed { covers, chain, version, .. } = *dead_records else { return None };
+        is_other(covers as u64, chain).then(|| name.live_file(self.dir, version))
     }
 
     /// Begins a gap if a segment's header does not continue the checksum chain. A collected segment
@@ -504,38 +509,13 @@ impl<D: DiskRead> Scanner<'_, D> {
         }
 
         let covers = segment.bytes as usize;
-        Ok(DeadRecords::Listed { live: segment.slots.to_vec(), covers, chain: segment.chain })
+        Ok(DeadRecords::Listed {
+            live: segment.slots.to_vec(),
+            covers,
+            chain: segment.chain,
+            version,
+        })
     }
-}
-
-/// Whether a segment and a checkpoint are of different stores.
-fn contradicts(
-    disk: &impl DiskRead,
-    dir: &FileName,
-    name: SegmentName,
-    manifest: &Manifest,
-) -> bool {
-    let file = name.file(dir);
-    let header = disk.read_at(&file, 0, SEGMENT_HEADER_BYTES as usize).unwrap_or_default();
-    let first_chain = chain_of_header(&header, name);
-    if first_chain.is_some_and(|chain| binding::has_other_salt(name, chain, manifest.salt)) {
-        return true;
-    }
-
-    name == SegmentName::appended(manifest.segment)
-        && binding::is_other_segment(disk, &file, name, manifest.offset, manifest.chain) == Ok(true)
-}
-
-/// Whether several segments contradict the checkpoint. It would otherwise cost all their records.
-fn is_outvoted(
-    disk: &impl DiskRead,
-    dir: &FileName,
-    names: &[String],
-    manifest: &Manifest,
-) -> bool {
-    let segments = names.iter().filter_map(|name| SegmentName::parse(name));
-
-    segments.filter(|name| contradicts(disk, dir, *name, manifest)).count() > 1
 }
 
 /// The segments that the log consists of, in order, whether their files exist or not.

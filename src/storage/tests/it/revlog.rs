@@ -246,21 +246,24 @@ fn missing_file_error_names_the_file() {
     }
 }
 
+/// The files of a log. Those of two salts have the same names and sizes.
+fn log_with_salt(salt: u32) -> MemDisk {
+    let mut disk = fresh_disk();
+    let reader = disk.clone();
+    RevisionLog::create(&mut disk, reader, dir(), OPTS, salt).unwrap();
+
+    let mut workload = Workload::new(disk, Rng(8)).unwrap();
+    for _ in 0..300 {
+        workload.step().unwrap();
+    }
+    workload.checkpoint().unwrap();
+    workload.disk.snapshot_image()
+}
+
 /// Such a file may list other records as live, and every one of them has a valid checksum.
 #[test]
 fn live_file_of_another_logs_collected_segment_is_refused() {
-    let [mut own, other] = [1, 2].map(|salt| {
-        let mut disk = fresh_disk();
-        let reader = disk.clone();
-        RevisionLog::create(&mut disk, reader, dir(), OPTS, salt).unwrap();
-
-        let mut workload = Workload::new(disk, Rng(8)).unwrap();
-        for _ in 0..300 {
-            workload.step().unwrap();
-        }
-        workload.checkpoint().unwrap();
-        workload.disk.snapshot_image()
-    });
+    let [mut own, other] = [1, 2].map(log_with_salt);
     assert!(open(&mut own.snapshot_image()).is_ok());
 
     // A segment that was never collected has the generation 0.
@@ -278,18 +281,7 @@ fn live_file_of_another_logs_collected_segment_is_refused() {
 /// Whichever neighbours the collector has removed, and whether a start or a salvage reads it.
 #[test]
 fn no_segment_or_live_file_of_another_log_passes_for_data() {
-    let [own, other] = [1, 2].map(|salt| {
-        let mut disk = fresh_disk();
-        let reader = disk.clone();
-        RevisionLog::create(&mut disk, reader, dir(), OPTS, salt).unwrap();
-
-        let mut workload = Workload::new(disk, Rng(8)).unwrap();
-        for _ in 0..300 {
-            workload.step().unwrap();
-        }
-        workload.checkpoint().unwrap();
-        workload.disk.snapshot_image()
-    });
+    let [own, other] = [1, 2].map(log_with_salt);
     assert!(SalvagedLog::scan(&own, &dir()).damage.is_empty());
 
     let mut needed = 0;
@@ -307,7 +299,7 @@ fn no_segment_or_live_file_of_another_log_passes_for_data() {
         let data = other.read_at(&file, 0, usize::MAX).unwrap();
         execute_ops(&mut mixed, &[DiskOp::Write { file, offset: 0, data }]).unwrap();
 
-        assert!(!SalvagedLog::scan(&mixed, &dir()).damage.is_empty(), "{name} is salvaged");
+        assert!(!SalvagedLog::scan(&mixed, &dir()).mismatches.is_empty(), "{name} is salvaged");
         assert!(open(&mut mixed).is_err(), "{name} is opened");
     }
     assert!(needed > 4, "only {needed} files were tried");
