@@ -331,8 +331,10 @@ fn resume<D: Disk, R: Reader>(
             };
             drop(old);
 
-            let contradicted = contradiction.map(Found::Damaged);
-            files.set_aside(contradicted.as_ref().unwrap_or(&states.store), source)?;
+            match contradiction {
+                Some(reason) => files.keep_contradicted(&reason)?,
+                None => files.set_aside(&states.store, source)?,
+            }
             match database {
                 Some(file) => files.import(&file, &recorded)?,
                 None => files.create()?,
@@ -465,8 +467,17 @@ impl<R: Reader> Node<R> {
         let scanned_bytes = restored.scanned_bytes;
         let image = restored.image;
         let image_refused = restored.image_refused.clone();
-        let Identity { id, cluster_id, log_id, raft, wal, saved: _, evidence, wants_checkpoint } =
-            identity;
+        let Identity {
+            id,
+            cluster_id,
+            log_id,
+            terms,
+            raft,
+            wal,
+            saved: _,
+            evidence,
+            wants_checkpoint,
+        } = identity;
         let received = ReceivedDatabases::find(&reader, &config);
         let backend = Backend::new(log, reader);
         let committed = raft.committed();
@@ -495,6 +506,7 @@ impl<R: Reader> Node<R> {
         };
 
         node.state.log_id = log_id;
+        node.state.terms = terms;
         node.tasks.checkpoints.is_wanted = wants_checkpoint;
 
         let Node { turn, log, state, liveness, .. } = &mut node;

@@ -33,7 +33,8 @@ use crate::members::Member;
 use crate::peers::catch_up::WalCatchUp;
 use crate::peers::failover::{self, Failover};
 use crate::peers::filter::{
-    PeerFilter, needs_bootstrap_check, stop_after_mixing_logs, term_of_vote_request,
+    PeerFilter, needs_bootstrap_check, stop_after_mixing_logs, stop_if_snapshot_conflicts,
+    term_of_vote_request,
 };
 use crate::peers::health::Health;
 use crate::peers::liveness::PeerLiveness;
@@ -145,7 +146,8 @@ impl<R: Reader> Node<R> {
                 log.raft.report_snapshot(NodeId(peer), is_ok);
             }
             NodeInput::SnapshotReceived { mut message, file } => {
-                let is_admitted = self.peer_filter.check(turn, &log.raft, state, &message).is_ok();
+                let is_admitted = self.peer_filter.check(turn, &log.raft, state, &message).is_ok()
+                    && !stop_if_snapshot_conflicts(turn, state, &message);
                 // The field held the stamp of the sender's log, which raft must not see.
                 message.vote = NodeId::NONE;
 

@@ -9,6 +9,7 @@ pub(crate) mod lessor;
 pub(crate) mod log_id;
 pub(crate) mod restored;
 mod rows;
+pub(crate) mod terms;
 
 use norn_mvcc::Store;
 use norn_raft::{ConfState, Index, NodeId, Snapshot, Term};
@@ -23,6 +24,7 @@ use crate::state::alarms::Alarms;
 use crate::state::lessor::Lessor;
 use crate::state::log_id::LogId;
 use crate::state::restored::RestoredState;
+use crate::state::terms::Terms;
 use crate::turn::Turn;
 
 /// The state of a member, as of the entry `applied`.
@@ -30,6 +32,7 @@ pub(crate) struct State<R> {
     pub(crate) id: NodeId,
     pub(crate) cluster_id: u64,
     pub(crate) log_id: LogId,
+    pub(crate) terms: Terms,
     pub(crate) backend: Backend<R>,
     pub(crate) store: Store,
     pub(crate) lessor: Lessor,
@@ -57,6 +60,7 @@ impl<R: Reader> State<R> {
             id,
             cluster_id,
             log_id: LogId::default(),
+            terms: Terms::default(),
             applied: Index(backend.log.applied_index()),
             applied_term: Term(backend.log.term()),
             backend,
@@ -125,6 +129,8 @@ impl<R: Reader> State<R> {
     pub(crate) fn snapshot(&self, conf_state: ConfState) -> Snapshot {
         let mut json = self.members.v2_store_json(self.cluster_version.as_deref());
         self.log_id.add_to_snapshot_data(&mut json);
+        self.terms.add_to_json(&mut json);
+
         Snapshot { data: json.into(), index: self.applied, term: self.applied_term, conf_state }
     }
 }

@@ -1,6 +1,8 @@
 //! Quarantine: files that are truncated or replaced are kept for the operator, within a bound.
 //!
 //! Entries of a quarantine directory are named `<number>-<original name>`, and the numbers ascend.
+//! A store that may have the last copy of some writes is named `contradicted-<number>-<name>`, and
+//! only the operator removes it.
 //! Copies of WAL segments stay beside the WAL, which may be on another file system. They end in
 //! `.broken`, as in etcd.
 
@@ -59,11 +61,30 @@ pub fn move_into(
 ) -> Result<FileName, DiskError> {
     let mut ops = Vec::new();
     let to = reserve(disk, dir, file.base(), &mut ops)?;
-
-    ops.push(DiskOp::Rename { from: file.clone(), to: to.clone() });
-    ops.push(DiskOp::SyncDir { dir: dir.clone() });
-    ops.push(DiskOp::SyncDir { dir: file.parent() });
     ops.iter().try_for_each(|op| disk.execute(op))?;
+
+    rename(disk, file, to)
+}
+
+/// Like [`move_into`], under a name that no limit applies to.
+pub fn keep_contradicted(
+    disk: &mut impl Disk,
+    dir: &FileName,
+    store: &FileName,
+) -> Result<FileName, DiskError> {
+    let taken = disk.list(dir)?;
+    let mut names = (1..).map(|number: u64| format!("contradicted-{number}-{}", store.base()));
+    let name = names.find(|name| !taken.contains(name)).expect("a directory is finite");
+
+    disk.execute(&DiskOp::MakeDir { dir: dir.clone() })?;
+    disk.execute(&DiskOp::SyncDir { dir: dir.parent() })?;
+    rename(disk, store, dir.join(&name))
+}
+
+fn rename(disk: &mut impl Disk, from: &FileName, to: FileName) -> Result<FileName, DiskError> {
+    disk.execute(&DiskOp::Rename { from: from.clone(), to: to.clone() })?;
+    disk.execute(&DiskOp::SyncDir { dir: to.parent() })?;
+    disk.execute(&DiskOp::SyncDir { dir: from.parent() })?;
     Ok(to)
 }
 
@@ -194,6 +215,26 @@ mod tests {
             let moved = move_into(&mut disk, &dir, &rev).unwrap();
             assert_eq!(disk.len(&moved.join("segment")), Ok(Some(len)));
             assert_eq!(disk.list(&dir).unwrap().len(), kept);
+        }
+    }
+
+    #[test]
+    fn contradicted_stores_outlast_every_limit() {
+        let mut disk = MemDisk::new();
+        let dir = FileName::new("m/q");
+        let rev = FileName::new("m/rev");
+
+        let kept = [BYTES_MAX + 1, 1].map(|len| {
+            create(&mut disk, &rev.join("segment"), len);
+            (keep_contradicted(&mut disk, &dir, &rev).unwrap(), len)
+        });
+        for _ in 0..=ENTRIES_MAX {
+            create(&mut disk, &rev.join("segment"), 1);
+            move_into(&mut disk, &dir, &rev).unwrap();
+        }
+
+        for (store, len) in kept {
+            assert_eq!(disk.len(&store.join("segment")), Ok(Some(len)));
         }
     }
 

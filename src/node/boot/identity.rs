@@ -20,12 +20,14 @@ use crate::members::learner_limit::LearnerEvidence;
 use crate::members::recorded::Note;
 use crate::members::{Member, Members, cluster_id};
 use crate::state::log_id::LogId;
+use crate::state::terms::Terms;
 
 /// Ids of a node and its cluster, with its raft and its write-ahead log.
 pub(super) struct Identity {
     pub(super) id: u64,
     pub(super) cluster_id: u64,
     pub(super) log_id: LogId,
+    pub(super) terms: Terms,
     pub(super) raft: RawNode,
     pub(super) wal: Wal,
     pub(super) saved: WalHardState,
@@ -66,8 +68,19 @@ pub(super) fn create_identity<D: Disk>(
         _ => LearnerEvidence::default(),
     };
     let log_id = LogId::default();
+    let terms = Terms::default();
     let saved = WalHardState::default();
-    Ok(Identity { id, cluster_id, log_id, raft, wal, saved, evidence, wants_checkpoint: false })
+    Ok(Identity {
+        id,
+        cluster_id,
+        log_id,
+        terms,
+        raft,
+        wal,
+        saved,
+        evidence,
+        wants_checkpoint: false,
+    })
 }
 
 /// The initial members as raft's peers, in order of their ids. They are recorded with their names.
@@ -164,13 +177,17 @@ pub(super) fn restart<D: Disk>(
         raft.bootstrap(bootstrap_peers(members)).map_err(|error| BootError(error.to_string()))?;
     }
 
-    // A start does not depend on this file, so an unreadable one only leaves the log ID unknown.
+    // A start does not depend on this file, so an unreadable one counts as empty.
     let file = SnapName { term: start.term, index: start.index }.file(&config.snap_dir);
     let data = read_snapshot(disk, &file).ok().flatten().unwrap_or_default().data;
     let mut log_id = LogId::from_snapshot_data(&data);
     log_id.update(&raft);
 
-    Ok(Identity { id, cluster_id, log_id, raft, wal, saved, evidence, wants_checkpoint })
+    let mut terms = Terms::from_json(&data);
+    let applied_entries = (start.index + 1..=applied).filter_map(|index| raft.entry(Index(index)));
+    applied_entries.for_each(|entry| terms.add(entry));
+
+    Ok(Identity { id, cluster_id, log_id, terms, raft, wal, saved, evidence, wants_checkpoint })
 }
 
 /// Reads a snapshot file. `None` if it is missing or corrupt. The WAL's snapshot record has the

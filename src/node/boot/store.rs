@@ -17,6 +17,7 @@ use crate::config::Config;
 use crate::config::layout::{TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX};
 use crate::error::boot::BootError;
 use crate::members::recorded::{Note, RecordedMembership};
+use crate::snapshot::continuity::CONTRADICTED;
 use crate::snapshot::import::{execute_ops, import};
 use crate::snapshot::replace::{clear_leftovers, remove_store};
 use crate::state::restored::RestoredState;
@@ -83,10 +84,22 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
 
     fn quarantine(&mut self, file: &FileName, reason: &str) -> Result<(), DiskError> {
         let to = quarantine::move_into(self.disk, &self.config.quarantine_dir(), file)?;
-        let fields =
-            vec![("from", file.to_string()), ("to", to.to_string()), ("reason", reason.to_owned())];
-        self.notes.push(("moved to quarantine", fields));
+        self.note_quarantine(file, &to, reason);
         Ok(())
+    }
+
+    /// Quarantines the store for good, because it may have writes that no other member has.
+    pub(super) fn keep_contradicted(&mut self, reason: &str) -> Result<(), DiskError> {
+        let store = &self.config.rev_dir;
+        let to = quarantine::keep_contradicted(self.disk, &self.config.quarantine_dir(), store)?;
+        self.note_quarantine(store, &to, reason);
+        Ok(())
+    }
+
+    fn note_quarantine(&mut self, from: &FileName, to: &FileName, reason: &str) {
+        let fields =
+            vec![("from", from.to_string()), ("to", to.to_string()), ("reason", reason.to_owned())];
+        self.notes.push(("moved to quarantine", fields));
     }
 
     /// Opens the store that startup inspected.
@@ -144,6 +157,10 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         let dir = self.config.rev_dir.clone();
         if self.disk.list(&dir)?.is_empty() {
             return Ok(());
+        }
+
+        if self.disk.len(&self.config.contradicted_marker())?.is_some() {
+            return Ok(self.keep_contradicted(CONTRADICTED)?);
         }
 
         match store {

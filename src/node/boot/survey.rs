@@ -17,6 +17,7 @@ use super::refusal::inaccessible;
 use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
+use crate::snapshot::continuity::CONTRADICTED;
 use crate::snapshot::import;
 use crate::snapshot::segments::ReceivedSegments;
 use crate::snapshot::validation::DatabaseSummary;
@@ -148,7 +149,7 @@ impl<R: Reader> Survey<R> {
             || reader.len(&config.fetched_database_file())?.is_some();
         let store = if self.is_store_rejected(reader, config, log)? {
             sometimes!("a start replaces a store that a majority has contradicted");
-            CandidateState::Damaged("a majority of the members holds other data".to_owned())
+            CandidateState::Damaged(CONTRADICTED.to_owned())
         } else {
             self.read_store(reader, config, log)?
         };

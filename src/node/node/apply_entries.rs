@@ -81,6 +81,10 @@ impl<R: Reader> Node<R> {
                     }
                 }
 
+                // A sole voter that a tool has opened elects itself, which is not its history.
+                if !self.turn.config.is_offline() || entry.index <= self.state.replay_until {
+                    self.state.terms.add(entry);
+                }
                 self.apply_entry(entry, request);
             }
 

@@ -20,6 +20,7 @@ use crate::reconfiguration::Membership;
 use crate::snapshot::Snapshots;
 use crate::state::State;
 use crate::state::log_id::LogId;
+use crate::state::terms::Terms;
 use crate::turn::Turn;
 use crate::turn::counters::Counters;
 use crate::turn::journal::Journal;
@@ -96,6 +97,7 @@ impl<R: Reader> Node<R> {
         image.push(config);
         image.push(&(*id, *cluster_id, *now));
         image.push(&state.log_id);
+        image.push(&state.terms);
         image.push(&(*next_tick, *last_tick, *stall_barrier));
 
         image.push_deferred(raft.clone());
@@ -167,6 +169,7 @@ impl<R: Reader> Node<R> {
         let config: crate::Config = decode(from)?;
         let (id, cluster_id, now) = decode(from)?;
         let log_id = decode(from)?;
+        let terms = decode(from)?;
         let (next_tick, last_tick, stall_barrier) = decode(from)?;
 
         let log = Log { raft: decode(from)?, wal: decode(from)?, work: decode(from)? };
@@ -186,7 +189,7 @@ impl<R: Reader> Node<R> {
         let confirmation = decode(from)?;
 
         let (state, credentials, awaiting_token) =
-            restore_state(reader, id, cluster_id, log_id, from)?;
+            restore_state(reader, id, cluster_id, log_id, terms, from)?;
 
         let ids = decode(from)?;
         let proposals = decode(from)?;
@@ -297,6 +300,7 @@ fn restore_state<R: Reader>(
     id: NodeId,
     cluster_id: u64,
     log_id: LogId,
+    terms: Terms,
     from: &mut Bytes,
 ) -> Result<(State<R>, Credentials, CallsAwaitingToken), DecodeError> {
     let backend = Backend::resume(reader, from)?;
@@ -314,6 +318,7 @@ fn restore_state<R: Reader>(
         id,
         cluster_id,
         log_id,
+        terms,
         backend,
         store,
         lessor,

@@ -48,6 +48,11 @@ impl<R: Reader> Node<R> {
         &self.log.raft
     }
 
+    /// The record of the applied entries' terms.
+    pub fn terms(&self) -> &crate::Terms {
+        &self.state.terms
+    }
+
     pub fn store(&self) -> &Store {
         &self.state.store
     }

@@ -8,6 +8,7 @@ use crate::error::boot::BootError;
 use crate::input::NodeEvent;
 use crate::log::writes::PendingInstall;
 use crate::snapshot::replace;
+use crate::state::terms::Terms;
 
 impl<R: Reader> Node<R> {
     /// Whether the host must call [`Node::install`] before anything else.
@@ -54,6 +55,7 @@ impl<R: Reader> Node<R> {
         self.watchers.advance_synced(state.store.current());
         state.replace(revisions, new);
         state.log_id.inherit(&install.snapshot.data);
+        state.terms = Terms::from_json(&install.snapshot.data);
         membership.serve_clients(turn, state);
 
         self.health.is_contradicted = false;

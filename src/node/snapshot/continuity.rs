@@ -17,6 +17,9 @@ use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 
+/// Why a store is kept after a comparison with the peers.
+pub(crate) const CONTRADICTED: &str = "a majority of the members holds other data";
+
 /// Limits on the last records, whose values are read from the store at once.
 const LAST_RECORDS_MAX: usize = 1_000;
 const LAST_BYTES_MAX: usize = 4 << 20;

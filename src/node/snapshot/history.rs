@@ -8,6 +8,7 @@ use norn_storage::revlog::Table;
 
 use crate::config::Config;
 use crate::state::buckets::bucket_name;
+use crate::state::terms::Terms;
 
 /// Reads the record of a database. `None` if it has none that is about its own cluster.
 ///
@@ -28,6 +29,20 @@ pub fn lineage_of_database<S: PageSource>(
 
     let record = value(HISTORY_BUCKET, HISTORY_KEY)?;
     Ok(record.and_then(|record| Lineage::from_snapshot_record(&record, has_had_member)))
+}
+
+/// Reads the terms that a database records with its epochs.
+///
+/// # Errors
+/// The database is damaged.
+pub fn terms_of_database<S: PageSource>(database: &BoltReader<S>) -> Result<Terms, BoltError> {
+    let bucket = database.bucket(HISTORY_BUCKET.as_bytes())?;
+    let (Some(bucket), Some(_)) = (bucket, lineage_of_database(database)?) else {
+        return Ok(Terms::default());
+    };
+
+    let record = database.value(&bucket, HISTORY_KEY)?;
+    Ok(Terms::from_json(&record.unwrap_or_default()))
 }
 
 /// Reads the record that etcd has kept in its data directory since `nornutl export`. Damage is left

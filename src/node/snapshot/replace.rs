@@ -30,7 +30,7 @@ use crate::error::boot::BootError;
 use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
 use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::Snapshots;
-use crate::snapshot::continuity::Continuity;
+use crate::snapshot::continuity::{CONTRADICTED, Continuity};
 use crate::snapshot::import::{Import, execute_ops, import};
 use crate::snapshot::segments::ReceivedSegments;
 use crate::state::restored::{KeyLoader, RestoredState};
@@ -271,14 +271,16 @@ impl<R: Reader> Snapshots<R> {
     ) -> Result<(RevisionLog<R>, RestoredState), BootError> {
         let (store, reader) = (&backend.log, backend.reader());
 
+        let is_contradicted = disk.len(&turn.config.contradicted_marker())?.is_some();
         let contradiction = match &self.replacement {
+            _ if is_contradicted => Some(CONTRADICTED.to_owned()),
             Some(new) => new.continuity.contradiction(store),
             None => Continuity::of_file(store, reader, &turn.config, &install.file)?
                 .contradiction(store),
         };
         if let Some(reason) = &contradiction {
             let dir = &turn.config.rev_dir;
-            let kept = quarantine::move_into(disk, &turn.config.quarantine_dir(), dir)?;
+            let kept = quarantine::keep_contradicted(disk, &turn.config.quarantine_dir(), dir)?;
 
             let fields = vec![
                 ("from", dir.to_string()),

@@ -35,6 +35,7 @@ impl<R: Reader> State<R> {
             id: _,
             cluster_id: _,
             log_id: _,
+            terms: _,
             replay_until: _,
         } = self;
 

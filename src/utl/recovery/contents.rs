@@ -4,6 +4,7 @@
 use std::ops::RangeInclusive;
 
 use norn_membership::{Epoch, Position};
+use norn_node::Terms;
 
 use super::history::{History, Overlap};
 
@@ -20,6 +21,8 @@ pub(super) struct Contents {
     pub(super) committed_revision: i64,
     /// The index of the last entry that is known to be committed, or 0.
     pub(super) committed_index: u64,
+    /// The terms of its committed entries.
+    pub(super) terms: Terms,
     pub(super) is_damaged: bool,
     /// Whether damage has removed revisions before its last one.
     pub(super) has_gaps: bool,
@@ -67,6 +70,7 @@ impl Contents {
             last_entry: epoch.position,
             committed_revision: epoch.revision,
             committed_index: 0,
+            terms: Terms::default(),
             users_version: (0, false),
             epoch,
             history,
@@ -165,8 +169,11 @@ impl Contents {
             }
             _ => false,
         };
-        let logs_differ =
-            timelines_differ || self.cannot_follow(other) || other.cannot_follow(self);
+        let terms_differ = self.terms.first_conflict(&other.terms).is_some();
+        let logs_differ = timelines_differ
+            || terms_differ
+            || self.cannot_follow(other)
+            || other.cannot_follow(self);
 
         self.has_diverged
             || other.has_diverged

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use norn_membership::{EpochStart, Lineage, Position, shell_path};
-use norn_node::Member;
+use norn_node::{Member, terms_of_database};
 
 use super::backup::{Restored, Timeline};
 use super::candidate::Candidate;
@@ -123,7 +123,7 @@ impl RecoveryInput {
         if let Some(salvaged) = &salvaged {
             contents.lost_revisions.clone_from(&salvaged.report.lost_revisions);
         } else {
-            (contents.committed_index, contents.committed_revision) = last_committed(&paths)?;
+            read_committed(&paths, &mut contents)?;
         }
 
         Ok(RecoveryInput {
@@ -302,14 +302,15 @@ fn salvage(
     Ok((candidate, database, salvaged))
 }
 
-/// The index of the last entry that a member knows to be committed, and the revision after it.
-fn last_committed(paths: &DataDirPaths) -> Result<(u64, i64), RecoveryError> {
+/// Reads what a member knows to be committed.
+fn read_committed(paths: &DataDirPaths, contents: &mut Contents) -> Result<(), RecoveryError> {
     let scratch = source::temporary_dir()?;
     let member = OfflineMember::read_only(paths.clone(), EntryScope::Committed, scratch.path())?;
 
-    let index = member.node().applied().min(member.last_stored().index);
-
-    Ok((index, member.node().store().current()))
+    contents.committed_index = member.node().applied().min(member.last_stored().index);
+    contents.committed_revision = member.node().store().current();
+    contents.terms = member.node().terms().clone();
+    Ok(())
 }
 
 fn read_contents(
@@ -325,6 +326,7 @@ fn read_contents(
 
     let mut contents = Contents::new(candidate.epoch(), history);
     contents.users_version = users.version();
+    contents.terms = terms_of_database(&database.reader).map_err(named)?;
     Ok((contents, users))
 }
 

@@ -6,7 +6,6 @@ use norn_command::temporary::Temporary;
 use norn_membership::Remedy;
 
 use super::operator;
-use super::poll::until;
 use super::recoveries::single_member;
 use super::site::{Mode, Site};
 
@@ -79,8 +78,11 @@ fn unfinished_restore_is_not_taken_for_an_empty_directory() {
     site.hosts[0].start();
 }
 
-#[test]
-fn snapshot_of_a_rolled_back_majority_does_not_overwrite_the_last_copy() {
+const EQUAL_WRITES: &str = "for n in $(seq 6); do nornctl put small $n; done";
+
+/// Only the third member, which is stopped, has the key `precious`. The others were rolled back,
+/// and have run `later_writes` in its place. They can send it only a snapshot.
+fn site_with_rolled_back_majority(later_writes: &str) -> Site {
     let mut site = Site::prepare(Mode::Join, 3, std::time::Duration::ZERO);
     site.set_all("snapshot-count", 5);
     site.set_all("snapshot-catchup-entries", 1);
@@ -92,6 +94,9 @@ fn snapshot_of_a_rolled_back_majority_does_not_overwrite_the_last_copy() {
         site.shell.sh(&format!("cp -a {0} {0}.vm", host.data_dir().display()));
     }
     site.start_hosts(0..3);
+
+    // These put a checkpoint into the term, after which the log no longer has its beginning.
+    site.run_until_accepted(EQUAL_WRITES);
     site.run_until_accepted("nornctl put precious only-on-n3 && nornctl put heartbeat alive");
     site.revision_at(2);
     site.hosts[2].stop();
@@ -102,21 +107,52 @@ fn snapshot_of_a_rolled_back_majority_does_not_overwrite_the_last_copy() {
     }
     site.start_hosts([0, 1]);
 
-    // The records have the same lengths on both sides, and the last one is equal.
     site.shell.sh(&format!("export ETCDCTL_ENDPOINTS={}", site.hosts[0].client_url()));
-    site.run_until_accepted("nornctl put otherkey other-side && nornctl put heartbeat alive");
+    site.run_until_accepted(EQUAL_WRITES);
+    site.run_until_accepted(later_writes);
 
     // These writes outweigh the store, so the log does not keep them for the third member.
     site.shell.sh("for n in $(seq 20); do printf %050000d $n | nornctl put large; done");
     site.shell.sh(&format!("nornctl compaction --physical {}", site.revision_at(0)));
     site.shell.sh("for n in $(seq 12); do nornctl put small $n; done");
+    site
+}
 
+/// As with a leader that runs etcd, no record of the terms can be compared.
+#[test]
+fn store_whose_records_a_snapshot_contradicts_is_kept() {
+    // The records have the same lengths on both sides, and the last one is equal.
+    let mut site = site_with_rolled_back_majority(
+        "nornctl put otherkey other-side && nornctl put heartbeat alive",
+    );
+
+    let data_dir = site.hosts[2].data_dir();
+    site.shell.sh(&format!("rm {}/member/snap/*.snap", data_dir.display()));
     site.hosts[2].launch();
     site.hosts[2].server.wait_log("the leader's snapshot lacks writes");
 
-    let quarantine = site.hosts[2].data_dir().join("member/quarantine");
-    let find = format!("grep -rqa only-on-n3 {}", quarantine.display());
-    until("the old store in quarantine", || site.run(&find).status.success().then_some(()));
+    let kept = data_dir.join("member/quarantine/contradicted-1-rev");
+    site.shell.sh(&format!("grep -rqa only-on-n3 {}", kept.display()));
+}
+
+#[test]
+fn rollback_is_found_after_a_compaction_has_removed_the_repeated_revisions() {
+    let mut site = site_with_rolled_back_majority("nornctl put large 1 && nornctl put large 2");
+
+    site.hosts[2].launch();
+    site.hosts[2].wait_for_advice_text("committed entries that its leader contradicts");
+
+    site.shell.sh("nornctl snapshot save rolled-back.db");
+    site.kill_hosts(0..3);
+
+    let survivor = site.hosts[2].data_dir();
+    for other in [site.hosts[0].data_dir().display().to_string(), "rolled-back.db".to_owned()] {
+        let copies = format!("{} {other}", survivor.display());
+        let output = site.run(&format!("nornutl recover {copies} --data-dir new --yes"));
+
+        assert!(!output.status.success(), "{output:?}");
+        assert!(output.stderr.contains("--use"), "{output:?}");
+    }
 }
 
 #[test]

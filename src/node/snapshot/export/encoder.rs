@@ -79,9 +79,12 @@ impl<O: Output> Encoder<O> {
         }
 
         if let Some(record) = history {
+            let mut record = String::from_utf8_lossy(record).into_owned();
+            state.terms.add_to_json(&mut record);
+
             let key = Bytes::from_static(HISTORY_KEY);
             output.begin_bucket(HISTORY_BUCKET)?;
-            output.add_row(TableRecord { table: Table::Meta, key, value: Some(record.clone()) })?;
+            output.add_row(TableRecord { table: Table::Meta, key, value: Some(record.into()) })?;
         }
         output.begin_bucket(bucket_name(Table::Lease))?;
 

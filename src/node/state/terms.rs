@@ -1,0 +1,172 @@
+//! The record of a log's last terms, by which two copies are compared without their entries.
+//!
+//! A majority whose disks were rolled back begins a new term where the disks end, and repeats the
+//! indexes and revisions after that. A compaction then removes all other evidence. The term may
+//! have the same number on both sides, so its first request is recorded too, which has a unique ID.
+//!
+//! The record travels in the data of Raft's snapshots, and in the snapshots for clients. etcd and
+//! Norn 0.5 drop it, so it may cover less of the log, but it is never wrong.
+
+use std::collections::VecDeque;
+
+use norn_raft::Entry;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of recorded entries, of which a term has up to two.
+const ENTRIES_MAX: usize = 256;
+/// The key of the record in a JSON object.
+const JSON_KEY: &str = "NornTerms";
+
+/// The first entry and the first request of each term after `after_term`, up to the index `until`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Terms {
+    after_term: u64,
+    until: u64,
+    entries: VecDeque<RecordedEntry>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+struct RecordedEntry {
+    term: u64,
+    index: u64,
+    /// A checksum of the data. `None` for an empty entry.
+    crc: Option<u32>,
+}
+
+impl Terms {
+    /// Reads the record from a JSON object. Without one, the result covers nothing.
+    pub(crate) fn from_json(object: &[u8]) -> Terms {
+        let object: serde_json::Value = serde_json::from_slice(object).unwrap_or_default();
+
+        Terms::deserialize(&object[JSON_KEY]).unwrap_or_default()
+    }
+
+    /// Adds the record to a JSON object that is not empty.
+    pub(crate) fn add_to_json(&self, object: &mut String) {
+        let record = serde_json::to_string(self).expect("plain data has a JSON form");
+
+        object.insert_str(object.len() - 1, &format!(",\"{JSON_KEY}\":{record}"));
+    }
+
+    /// Takes the next applied entry.
+    pub(crate) fn add(&mut self, entry: &Entry) {
+        let term = entry.term.0;
+        let index = entry.index.0;
+
+        // After a gap, the beginning of the entry's term is unknown.
+        if index != self.until + 1 {
+            self.entries.clear();
+            self.after_term = term;
+        }
+        self.until = index;
+
+        let is_request = !entry.data.is_empty();
+        let is_first = match self.entries.back() {
+            Some(last) if last.term == term => last.crc.is_none() && is_request,
+            _ => term > self.after_term,
+        };
+        if !is_first {
+            return;
+        }
+
+        let crc = is_request.then(|| crc32c::crc32c(&entry.data));
+        self.entries.push_back(RecordedEntry { term, index, crc });
+
+        if self.entries.len() > ENTRIES_MAX {
+            self.after_term = self.entries[0].term;
+            self.entries.retain(|entry| entry.term > self.after_term);
+        }
+    }
+
+    /// The first index at which the two logs are known to have different entries.
+    pub fn first_conflict(&self, other: &Terms) -> Option<u64> {
+        let after_term = self.after_term.max(other.after_term);
+        let until = self.until.min(other.until);
+
+        let is_covered = |entry: &&RecordedEntry| entry.term > after_term && entry.index <= until;
+        let missing = |own: &Terms, theirs: &Terms| {
+            let mut covered = own.entries.iter().filter(is_covered);
+            covered.find(|entry| !theirs.entries.contains(entry)).map(|entry| entry.index)
+        };
+
+        missing(self, other).into_iter().chain(missing(other, self)).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use norn_raft::{Index, Term};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Appends a term for each number: an empty entry, and so many requests by `writer`.
+    fn append_terms(log: &mut Vec<Entry>, requests: &[usize], writer: &str) {
+        for count in requests {
+            let term = Term(log.last().map_or(1, |last| last.term.0 + 1));
+
+            for number in 0..=*count {
+                let index = Index(log.len() as u64 + 1);
+                let data = if number == 0 { String::new() } else { format!("{writer} {index}") };
+                log.push(Entry { term, index, data: data.into(), ..Entry::default() });
+            }
+        }
+    }
+
+    /// The record of these entries, as a peer receives it.
+    fn record(entries: &[Entry]) -> Terms {
+        let mut terms = Terms::default();
+        entries.iter().for_each(|entry| terms.add(entry));
+
+        let mut object = r#"{"other":1}"#.to_owned();
+        terms.add_to_json(&mut object);
+        Terms::from_json(object.as_bytes())
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+        #[test]
+        fn parts_of_one_log_never_conflict(
+            requests in prop::collection::vec(0..3_usize, 1..ENTRIES_MAX),
+            bounds in any::<[[prop::sample::Index; 2]; 2]>(),
+        ) {
+            let mut log = Vec::new();
+            append_terms(&mut log, &requests, "a");
+
+            let [one, other] = bounds.map(|bounds| {
+                let [start, end] = bounds.map(|bound| bound.index(log.len() + 1));
+                record(&log[start.min(end)..start.max(end)])
+            });
+            prop_assert_eq!(one.first_conflict(&other), None);
+            prop_assert_eq!(one.first_conflict(&record(&log)), None);
+        }
+
+        #[test]
+        fn rollback_is_found_where_the_logs_part(
+            requests in prop::collection::vec(0..4_usize, 1..20),
+            kept in any::<prop::sample::Index>(),
+            later_requests in prop::collection::vec(0..4_usize, 1..20),
+        ) {
+            let mut survivor = Vec::new();
+            append_terms(&mut survivor, &requests, "a");
+
+            let mut rolled_back = survivor[..kept.index(survivor.len())].to_vec();
+            append_terms(&mut rolled_back, &later_requests, "b");
+
+            let mut pairs = survivor.iter().zip(&rolled_back);
+            let parting = pairs.find(|(own, theirs)| own != theirs).map(|(own, _)| own.index.0);
+            prop_assert_eq!(record(&survivor).first_conflict(&record(&rolled_back)), parting);
+        }
+    }
+
+    #[test]
+    fn snapshot_without_a_record_conflicts_with_nothing() {
+        let mut log = Vec::new();
+        append_terms(&mut log, &[2, 2], "a");
+
+        for data in ["", "{}", "[]", r#"{"NornTerms":7}"#] {
+            assert_eq!(record(&log).first_conflict(&Terms::from_json(data.as_bytes())), None);
+        }
+    }
+}
