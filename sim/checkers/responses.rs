@@ -32,7 +32,7 @@ use crate::event_log::fault_log::FaultLog;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::workload::rpc::{Request, Response};
 #[cfg(not(target_family = "wasm"))]
-pub(crate) use snapshots::check_forked_database;
+pub(crate) use snapshots::{check_forked_database, keys_of_database};
 
 /// What lies between a client and the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

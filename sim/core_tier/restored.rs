@@ -53,7 +53,7 @@ fn violation(why: impl ToString) -> Failure {
 }
 
 /// Unwraps results of this machine's own file system, which is not under test.
-fn expect_io<T>(result: io::Result<T>) -> T {
+pub(super) fn expect_io<T>(result: io::Result<T>) -> T {
     result.unwrap_or_else(|error| panic!("a file in the directory for temporary files: {error}"))
 }
 

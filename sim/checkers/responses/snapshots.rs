@@ -85,6 +85,14 @@ pub(crate) fn check_forked_database(
     Ok(index)
 }
 
+/// The keys of a database at its last revision.
+pub(crate) fn keys_of_database(file: &Bytes) -> Result<Vec<KeyValue>, Failure> {
+    let contents = Database::open(file).and_then(|database| database.contents());
+    let failure = |Unreadable(reason)| Failure::new("A saved snapshot can be read.", reason);
+
+    Ok(contents.map_err(failure)?.keys)
+}
+
 /// What a database saved in this state must contain.
 fn expected_contents(state: &ModelState<'_>) -> Contents {
     let &ModelState { model, revision, compacted, tables, .. } = state;
