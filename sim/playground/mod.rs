@@ -1,158 +1,107 @@
 //! The playground: a cluster that a user watches and acts on. The same actions at the same times
 //! give the same run.
 
-use norn_node::Command;
-use serde::Serialize;
+mod view;
 
-use crate::core_tier::member::Member;
+pub use self::view::{MemberState, MemberView, View};
 use crate::core_tier::world::World;
-use crate::event_log::history::Outcome;
-use crate::event_log::record::NodeStatus;
 use crate::run_plan::action::UserAction;
-use crate::run_plan::options::Options;
+use crate::run_plan::options::{HarnessMutant, Options};
 
-/// Number of entries shown of each log.
-const ENTRIES_SHOWN: u64 = 14;
+/// Applied data that a member may keep in memory. A member with a full disk accepts writes until
+/// that memory is used up, which would take these clients days with the default limit.
+const UNWRITTEN_BYTES_MAX: usize = 500;
+/// Weights of the clients' calls, in the order of [`Options::weights`]. Most calls are puts, so
+/// that seconds without a successful write are never a matter of chance.
+const CALL_WEIGHTS: [u64; 8] = [20, 4, 2, 2, 1, 3, 1, 1];
+/// Most calls have at most this deadline, so that clients soon leave a member that cannot respond.
+const DEADLINE_US: u64 = 1_500_000;
 
 pub struct Playground {
     world: World,
+    /// Per member: whether the user has killed it, and not started it since.
+    is_killed: Vec<bool>,
 }
 
-/// State that the page shows.
-#[derive(Serialize)]
-pub struct View {
-    pub(crate) now_ms: u64,
-    pub members: Vec<MemberView>,
-    /// Pairs of members that do not reach each other.
-    pub cut: Vec<(usize, usize)>,
-    /// Client calls that succeeded.
-    pub answered: usize,
-    /// Calls without a response: in flight, or lost.
-    pub(crate) unanswered: usize,
-    /// Comparisons of the members' data.
-    pub compared: u64,
-    pub messages: u64,
-    /// The invariant that was violated, and the details.
-    pub failure: Option<(String, String)>,
-}
-
-#[derive(Serialize)]
-pub struct MemberView {
-    pub(crate) is_running: bool,
-    pub(crate) is_paused: bool,
-    pub(crate) is_full: bool,
-    pub role: String,
-    pub term: u64,
-    /// Leader that this member knows, as an index of the members. `None`: it knows none.
-    pub leader: Option<usize>,
-    pub commit: u64,
-    pub revision: i64,
-    /// Last entries of the member's log.
-    pub log: Vec<EntryView>,
-}
-
-#[derive(Serialize)]
-pub struct EntryView {
-    pub index: u64,
-    pub term: u64,
-    pub what: String,
-}
+/// The action names no member, or does not fit the state of its member or link.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ImpossibleAction;
 
 impl Playground {
-    pub fn new(seed: u64, members: usize) -> Playground {
-        Playground { world: World::new(Options::for_playground(seed, members), false) }
+    pub fn new(seed: u64, members: usize, bug: Option<HarnessMutant>) -> Playground {
+        let mut options = Options::for_playground(seed, members);
+        options.bug = bug;
+        options.limits.unwritten_bytes = UNWRITTEN_BYTES_MAX;
+        options.stories = [1, 0, 0, 0, 0, 0, 0];
+        options.weights = CALL_WEIGHTS;
+        options.deadline_us = DEADLINE_US;
+
+        // The first events precede an action at time 0, as at any other time.
+        let mut world = World::new(options, false);
+        world.run_until(0);
+        Playground { world, is_killed: vec![false; members] }
     }
 
-    /// Runs until this time, or until an invariant is violated.
+    /// Runs until this time, or until the end of the millisecond in which an invariant is violated.
     pub fn run_until_ms(&mut self, until_ms: u64) {
-        self.world.run_until(until_ms * 1_000);
+        // The world's clock reaches its target even after a violation. With longer steps, the time
+        // at which a run stops would depend on the caller's steps.
+        while self.now_ms() < until_ms && self.world.failure.is_none() {
+            self.world.run_until(self.world.now + 1_000);
+        }
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.world.now / 1_000
     }
 
     /// Carries out an action now.
-    pub fn apply_action(&mut self, action: UserAction) {
+    pub fn apply_action(&mut self, action: UserAction) -> Result<(), ImpossibleAction> {
+        if !self.possible_actions().contains(&action) {
+            return Err(ImpossibleAction);
+        }
+
+        match action {
+            UserAction::Kill(member) => self.is_killed[member] = true,
+            UserAction::Start(member) => self.is_killed[member] = false,
+            _ => {}
+        }
         self.world.apply_action(action);
+        Ok(())
     }
 
-    pub fn view(&self) -> View {
-        let world = &self.world;
-        let count = |has_outcome: fn(&Outcome) -> bool| {
-            world.ops.iter().filter(|op| has_outcome(&op.outcome)).count()
-        };
-        let indexes = 0..world.members.len();
-        let pairs = indexes.clone().flat_map(|one| indexes.clone().map(move |other| (one, other)));
-        let failure = world.failure.as_ref();
-
-        View {
-            now_ms: world.now / 1_000,
-            members: world.members.iter().map(|member| self.member_view(member)).collect(),
-            cut: pairs.filter(|(one, other)| one < other && world.is_cut(*one, *other)).collect(),
-            answered: count(|outcome| matches!(outcome, Outcome::Ok { .. })),
-            unanswered: count(|outcome| matches!(outcome, Outcome::Unknown)),
-            compared: world.hashes.compared,
-            messages: world.counts.messages,
-            failure: failure.map(|failure| (failure.invariant.to_string(), failure.detail.clone())),
+    /// The actions that would change something now. The page offers exactly these.
+    fn possible_actions(&self) -> Vec<UserAction> {
+        let mut actions = Vec::new();
+        if self.world.failure.is_some() {
+            return actions;
         }
+
+        for (index, member) in self.world.members.iter().enumerate() {
+            match self.member_state(index) {
+                MemberState::Down => actions.push(UserAction::Start(index)),
+                MemberState::Starting => {}
+                MemberState::Paused => {
+                    actions.extend([UserAction::Kill(index), UserAction::Resume(index)]);
+                }
+                _ => actions.extend([UserAction::Kill(index), UserAction::Pause(index)]),
+            }
+
+            let is_full = member.disk.inner.is_limited();
+            actions.push(if is_full { UserAction::Clear(index) } else { UserAction::Fill(index) });
+        }
+
+        for (one, other) in self.links() {
+            let toggle =
+                if self.world.is_cut(one, other) { UserAction::Mend } else { UserAction::Cut };
+            actions.push(toggle(one, other));
+        }
+        actions
     }
 
-    fn member_view(&self, member: &Member) -> MemberView {
-        let mut view = MemberView {
-            is_running: member.host.is_some(),
-            is_paused: member.paused_until > self.world.now,
-            is_full: member.disk.inner.is_limited(),
-            role: "down".to_owned(),
-            term: 0,
-            leader: None,
-            commit: 0,
-            revision: 0,
-            log: Vec::new(),
-        };
-
-        let Some(host) = &member.host else { return view };
-
-        let status = NodeStatus::from_node(host.node());
-        view.role = format!("{:?}", status.role());
-        view.term = status.term;
-        view.commit = status.commit;
-        view.revision = status.revision;
-        view.leader = self.world.members.iter().position(|other| other.id == status.leader);
-
-        let raft = host.node().raft();
-        let last = raft.last_index().0;
-        for index in last.saturating_sub(ENTRIES_SHOWN - 1).max(1)..=last {
-            let Some(entry) = raft.entry(norn_raft::Index(index)) else { continue };
-            view.log.push(EntryView { index, term: entry.term.0, what: command_name(&entry.data) });
-        }
-        view
-    }
-}
-
-/// Name of the command in an entry's data.
-fn command_name(data: &bytes::Bytes) -> String {
-    let Ok((_, command)) = Command::decode(data.clone()) else { return String::new() };
-    let text = format!("{command:?}");
-    text.split(['(', ' ', '{']).next().unwrap_or_default().to_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn actions_round_trip_through_text() {
-        for text in [
-            "kill-0",
-            "start-2",
-            "pause-1",
-            "resume-1",
-            "fill-4",
-            "clear-4",
-            "cut-0-1",
-            "reconnect-1-0",
-        ] {
-            assert_eq!(text.parse::<UserAction>().expect("a valid action").to_string(), text);
-        }
-        for text in ["", "kill", "kill-x", "cut-1", "kill-1-2", "praise-1"] {
-            assert!(text.parse::<UserAction>().is_err(), "{text}");
-        }
+    /// All pairs of members, each with the lower index first.
+    fn links(&self) -> impl Iterator<Item = (usize, usize)> {
+        let count = self.world.members.len();
+        (0..count).flat_map(move |one| (one + 1..count).map(move |other| (one, other)))
     }
 }

@@ -2,7 +2,6 @@
 //! them.
 
 use std::fmt;
-use std::str::FromStr;
 
 /// An action on members, which are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,29 +30,5 @@ impl fmt::Display for UserAction {
             UserAction::Cut(one, other) => write!(f, "cut-{one}-{other}"),
             UserAction::Mend(one, other) => write!(f, "reconnect-{one}-{other}"),
         }
-    }
-}
-
-impl FromStr for UserAction {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<UserAction, String> {
-        let wrong = || format!("{text}: unknown action");
-        let mut words = text.split('-');
-        let name = words.next().unwrap_or_default();
-        let mut member = || words.next().and_then(|word| word.parse().ok()).ok_or_else(wrong);
-        let action = match name {
-            "kill" => UserAction::Kill(member()?),
-            "start" => UserAction::Start(member()?),
-            "pause" => UserAction::Pause(member()?),
-            "resume" => UserAction::Resume(member()?),
-            "fill" => UserAction::Fill(member()?),
-            "clear" => UserAction::Clear(member()?),
-            "cut" => UserAction::Cut(member()?, member()?),
-            // `mend` is the earlier spelling.
-            "reconnect" | "mend" => UserAction::Mend(member()?, member()?),
-            _ => return Err(wrong()),
-        };
-        if words.next().is_some() { Err(wrong()) } else { Ok(action) }
     }
 }

@@ -6,6 +6,5 @@ pub(crate) mod guarantees;
 pub(crate) mod help_examples;
 pub(crate) mod manual;
 pub(crate) mod pages;
-pub(crate) mod playground;
 pub(crate) mod production_clients;
 mod rust_blocks;

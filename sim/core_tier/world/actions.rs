@@ -9,38 +9,22 @@ use crate::run_plan::action::UserAction;
 const FOREVER_US: u64 = 1 << 60;
 
 impl World {
-    /// Carries out an action. Actions on members that do not exist are ignored.
+    /// Carries out an action, which the playground has found to be possible.
     pub(crate) fn apply_action(&mut self, action: UserAction) {
-        let exists = |member: usize| member < self.members.len();
-
         match action {
-            UserAction::Cut(one, other) | UserAction::Mend(one, other)
-                if !exists(one) || !exists(other) => {}
             UserAction::Cut(one, other) => {
                 self.partition(vec![(one, other), (other, one)], FOREVER_US);
             }
             UserAction::Mend(one, other) => self.mend_link(one, other),
-            UserAction::Kill(member)
-            | UserAction::Start(member)
-            | UserAction::Pause(member)
-            | UserAction::Resume(member)
-            | UserAction::Fill(member)
-            | UserAction::Clear(member)
-                if !exists(member) => {}
-            UserAction::Kill(member) if self.members[member].host.is_some() => {
-                self.crash(member, false, FOREVER_US);
-            }
-            UserAction::Kill(_) => {}
+            UserAction::Kill(member) => self.crash(member, false, FOREVER_US),
             UserAction::Start(member) => self.start(member),
             UserAction::Pause(member) => self.pause(member, FOREVER_US),
             UserAction::Resume(member) => {
                 self.members[member].paused_until = self.now;
                 self.resume(member);
             }
-            UserAction::Fill(member) => {
-                let used_bytes = self.members[member].disk.inner.used_bytes();
-                self.limit_disk(member, used_bytes, FOREVER_US);
-            }
+            // With no capacity at all, the space that the member frees is taken too.
+            UserAction::Fill(member) => self.limit_disk(member, 0, FOREVER_US),
             UserAction::Clear(member) => self.free_disk(member),
         }
     }
