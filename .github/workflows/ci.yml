@@ -71,13 +71,13 @@ jobs:
       - run: .ci/runner/as-root .ci/run old-etcd
 
   builds:
-    name: playground and further builds
+    name: further builds
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
-      - run: .ci/runner/as-root .ci/run playground application raft-rs score rustdoc
+      - run: .ci/runner/as-root .ci/run application raft-rs score rustdoc
 
   msrv:
     name: minimum Rust version
