@@ -11,6 +11,9 @@ use crate::run_plan::options::{HarnessMutant, Options};
 /// Applied data that a member may keep in memory. A member with a full disk accepts writes until
 /// that memory is used up, which would take these clients days with the default limit.
 const UNWRITTEN_BYTES_MAX: usize = 500;
+/// Size of a WAL segment. On a full disk, the simulator checks the recovery of many copies of the
+/// WAL, which would freeze the page for seconds with the default size.
+const WAL_SEGMENT_BYTES: u64 = 64 << 10;
 /// Weights of the clients' calls, in the order of [`Options::weights`]. Most calls are puts, so
 /// that seconds without a successful write are never a matter of chance.
 const CALL_WEIGHTS: [u64; 8] = [20, 4, 2, 2, 1, 3, 1, 1];
@@ -32,6 +35,8 @@ impl Playground {
         let mut options = Options::for_playground(seed, members);
         options.bug = bug;
         options.limits.unwritten_bytes = UNWRITTEN_BYTES_MAX;
+        options.wal_segment_bytes = WAL_SEGMENT_BYTES;
+        options.wal_spare_pieces = 1;
         options.stories = [1, 0, 0, 0, 0, 0, 0];
         options.weights = CALL_WEIGHTS;
         options.deadline_us = DEADLINE_US;
