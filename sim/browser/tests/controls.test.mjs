@@ -77,6 +77,8 @@ pageTest("another member leads when the leader is cut off, by mouse and keyboard
   await resumeFast(page);
   await waitForText(page, others.map((other) => `#state-${other}`).join(), /^leader$/);
 
+  // Once the new leader has committed an entry, the old one cannot win another election.
+  await runFor(page, 1);
   await clickConnection(page, ...first);
   await clickConnection(page, ...second);
   await waitForText(page, `#state-${leader}`, "follower of");
