@@ -26,16 +26,13 @@ mod components;
 #[doc(hidden)]
 pub mod core_tier;
 mod driver;
-#[doc(hidden)]
-pub mod event_log;
+mod event_log;
 #[cfg(not(target_family = "wasm"))]
 #[doc(hidden)]
 pub mod flight;
-#[doc(hidden)]
-pub mod machine;
+mod machine;
 #[doc(hidden)]
 pub mod playground;
-mod rng;
 #[doc(hidden)]
 pub mod run_plan;
 mod workload;

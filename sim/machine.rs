@@ -1,13 +1,11 @@
 //! The parts of a simulated machine that the tiers and the component runs share.
 
 pub(crate) mod damage;
-pub mod disk;
-pub(crate) mod network;
-pub(crate) mod panics;
+pub(crate) mod member_files;
 
 /// A crash that is due after a number of disk batches.
 #[derive(Clone, Copy, Debug)]
-pub struct CrashPoint {
+pub(crate) struct CrashPoint {
     pub(crate) batches: u64,
     pub power: bool,
     pub sends: bool,

@@ -10,7 +10,7 @@ macro_rules! demand {
         let holds: bool = $condition;
         if !holds {
             let detail = format!($($detail)*);
-            return Err($crate::event_log::history::Failure::new($rule, detail));
+            return Err(norn_harness::failure::Failure::new($rule, detail));
         }
     };
 }

@@ -16,6 +16,8 @@ pub(crate) mod snapshots;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::fault_log::FaultLog;
 use norn_node::{Credentials, Error};
 use norn_proto::etcdserverpb as pb;
 
@@ -28,8 +30,6 @@ use super::model::state::{ModelState, User};
 use super::model::users::ROOT;
 use super::model::validation::{Consistency, consistency, validate};
 use crate::event_log::api_coverage;
-use crate::event_log::fault_log::FaultLog;
-use crate::event_log::history::{CheckResult, Failure};
 use crate::workload::rpc::{Request, Response};
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use snapshots::{check_forked_database, keys_of_database};

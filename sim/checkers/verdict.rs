@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use norn_harness::failure::CheckResult;
+
 use crate::checkers::invariants::lease::ApplyTimes;
 use crate::checkers::invariants::linearizable::{self, SearchStats};
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::invariants::watch::Expectation;
 use crate::checkers::invariants::{durability, lease, watch, workloads};
-use crate::event_log::history::{CheckResult, Op};
+use crate::event_log::history::Op;
 use crate::event_log::watch_history::WatchHistory;
 
 /// History of a run.

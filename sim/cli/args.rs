@@ -9,13 +9,15 @@ use clap::{Parser, ValueEnum};
 use norn_command::range::parse_range;
 
 use crate::run_plan::case::{Case, parse_seed_file};
+use crate::run_plan::choices::fault_names;
 
 const AFTER_HELP: &str = "\
 Without a command, --seed implies run, --file implies bugs, and anything else sweep.
 The last line of sweep and bugs is `passed N of M`, that of mutants `caught N of M`.
 Exit status: 0 passed, 2 safety, 3 liveness, 4 panic, 5 not deterministic, 6 simulator error.
 A build that lacks a required check or mutant prints an error and exits with 6.
-shrink and report exit with 0 once their output is written; replay exits like the run it replays.";
+shrink and report exit with 0 once their output is written; replay exits like the run it replays,
+and so with 0 after a fix.";
 
 /// Limit for a range of seeds, because each seed is an element of a list.
 const SEEDS_MAX: u64 = 1_000_000;
@@ -47,6 +49,13 @@ pub(crate) enum Command {
     /// One case, run for a parent `norn-sim`.
     #[value(hide = true)]
     One,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Format {
+    Text,
+    /// one object on a line for each seed, and nothing else
+    Json,
 }
 
 /// Runs whole clusters of Norn in a deterministic simulation
@@ -108,6 +117,12 @@ pub(crate) struct Args {
     /// CPU seconds per trial (mutants)
     #[arg(long, value_name = "N", default_value_t = 300)]
     pub(crate) budget_s: u64,
+    /// How to print the result of each seed (run, sweep, bugs)
+    #[arg(long, value_enum, default_value_t = Format::Text)]
+    pub(crate) format: Format,
+    /// Also write the results as JUnit XML (run, sweep, bugs)
+    #[arg(long, value_name = "FILE")]
+    pub(crate) junit: Option<String>,
     /// Print only failures and totals
     #[arg(long = "quiet")]
     pub(crate) is_quiet: bool,
@@ -140,6 +155,14 @@ pub(crate) struct CaseFlags {
     /// busy: no faults, and clients that never pause
     #[arg(long, value_name = "NAME", verbatim_doc_comment)]
     profile: Option<String>,
+    /// The number of members: 1 to 7
+    #[arg(long, value_name = "N")]
+    members: Option<String>,
+    #[arg(long, value_name = "LIST", help = format!("The only kinds of faults: {}", fault_names()))]
+    faults: Option<String>,
+    /// The simulated time with faults, such as 10m: 1s to 1h. The recovery follows
+    #[arg(long, value_name = "TIME")]
+    duration: Option<String>,
     /// Inject a bug into the harness, so that some seeds fail (core tier)
     #[arg(long, value_name = "NAME")]
     bug: Option<String>,
@@ -153,12 +176,15 @@ pub(crate) struct CaseFlags {
 
 impl CaseFlags {
     pub(crate) fn to_case(&self) -> Result<Case, String> {
-        let CaseFlags { seed, tier, profile, bug, plant, less } = self;
+        let CaseFlags { seed, tier, profile, members, faults, duration, bug, plant, less } = self;
         let mut case = Case { seed: seed.unwrap_or(0), ..Case::default() };
 
         for (flag, value) in [
             ("--tier", tier),
             ("--profile", profile),
+            ("--members", members),
+            ("--faults", faults),
+            ("--duration", duration),
             ("--bug", bug),
             ("--plant", plant),
             ("--less", less),
@@ -176,7 +202,8 @@ impl Args {
     pub(crate) fn read(words: impl IntoIterator<Item = String>) -> Result<Args, clap::Error> {
         let mut args = Args::try_parse_from(words)?;
 
-        let cases = args.check_paths().and_then(|()| args.select_cases());
+        let cases =
+            args.check_paths().and_then(|()| args.check_flags()).and_then(|()| args.select_cases());
         let usage_error =
             |text| clap::Error::raw(ErrorKind::ValueValidation, format!("{text}\nsee --help\n"));
         args.cases = cases.map_err(usage_error)?;
@@ -220,6 +247,32 @@ impl Args {
         }
     }
 
+    /// Whether a program reads the results.
+    pub(crate) fn has_result_format(&self) -> bool {
+        self.format != Format::Text || self.junit.is_some()
+    }
+
+    /// Refuses flags that the command would ignore.
+    fn check_flags(&self) -> Result<(), String> {
+        use Command::{Bugs, Flight, Mutants, Run, Sweep};
+
+        let command = self.command();
+        let name = self.command_name();
+        let has_own_cases = self.file().is_some() || matches!(command, Bugs | Flight | Mutants);
+
+        if has_own_cases && !self.case.to_case()?.choices.is_empty() {
+            Err(format!(
+                "{name} runs given cases, so it takes no --members, --faults or --duration"
+            ))
+        } else if self.has_result_format() && !matches!(command, Run | Sweep | Bugs) {
+            Err(format!("{name} takes neither --format json nor --junit"))
+        } else if self.has_result_format() && (self.trace.is_some() || self.tla.is_some()) {
+            Err("--trace and --tla need a run without --format json and --junit".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
     fn select_cases(&self) -> Result<Vec<Case>, String> {
         let case = self.case.to_case()?;
         let has_seed = self.case.seed.is_some();
@@ -233,11 +286,17 @@ impl Args {
                 if seeds.end.saturating_sub(seeds.start) > SEEDS_MAX {
                     return Err(format!("--seeds {seeds:?}: over {SEEDS_MAX}"));
                 }
-                seeds.map(|seed| Case { seed, ..case.clone() }).collect()
+
+                let cases: Vec<Case> = seeds.map(|seed| Case { seed, ..case.clone() }).collect();
+                cases.iter().try_for_each(Case::check)?;
+                cases
             }
             Command::Mutants | Command::Flight => return Ok(vec![case]),
             _ if self.file().is_some() => return Ok(Vec::new()),
-            _ if has_seed => return Ok(vec![case]),
+            // A parent has checked the case, or has read it from a file.
+            Command::One | Command::Hunt if has_seed => return Ok(vec![case]),
+            _ if has_seed => return case.check().map(|()| vec![case]),
+            Command::Run if !case.choices.is_empty() => return case.check().map(|()| vec![case]),
             _ => return Err(format!("{} requires --seed N", self.command_name())),
         };
 
@@ -303,6 +362,29 @@ mod tests {
             assert!(parsed(wrong).is_err(), "{wrong}");
         }
         assert_eq!(parsed("replay x.case").unwrap().paths, ["x.case"]);
+    }
+
+    #[test]
+    fn scenario_that_cannot_be_honoured_is_refused() {
+        for (wrong, remedy) in [
+            ("run --members 8", "1 to 7"),
+            ("run --duration 600", "with a unit"),
+            ("run --duration 2h", "1s to 1h"),
+            ("run --faults partitions", "clock-skew, partition"),
+            ("run --faults partition,", "is none of"),
+            ("run --faults partition --members 1", "at least 2 members"),
+            ("sweep --faults rolling-restart", "--tier cluster"),
+            ("sweep --faults crash --profile calm", "has no faults"),
+            ("sweep --faults disk-corruption,membership-change", "choose"),
+            ("run --seed 1 --less nodes=7", "use --members"),
+            ("sweep --less us=600000000", "use --members and --duration"),
+            ("run --members 3 --less off=cluster", "need the cluster"),
+            ("replay x.case --members 3", "takes no --members"),
+            ("shrink --seed 1 --format json", "neither"),
+        ] {
+            let error = parsed(wrong).unwrap_err().to_string();
+            assert!(error.contains(remedy), "{wrong}: {error}");
+        }
     }
 
     #[test]

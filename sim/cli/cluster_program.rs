@@ -4,16 +4,17 @@
 use std::process::ExitCode;
 
 use clap::Parser;
+use norn_harness::case_result::CaseResult;
+use norn_harness::recording::Recording;
+use norn_harness::report::{RunStatus, Stats};
 
 use crate::cli::args::CaseFlags;
 use crate::cli::command::one::print_result;
 use crate::cli::coverage::with_facts;
-use crate::cli::runner::CaseResult;
 use crate::cluster_tier::run::{Report, run};
 use crate::components;
 use crate::event_log::history::Outcome;
-use crate::event_log::recording::Recording;
-use crate::event_log::report::{RunStatus, Stats, describe_failure};
+use crate::event_log::verdict::describe_failure;
 use crate::run_plan::case::Case;
 
 pub fn main() -> ExitCode {
@@ -74,7 +75,8 @@ fn run_case() -> Result<RunStatus, String> {
     if let (Some(file), Some(records)) = (recording, records) {
         let failure = state.failure.borrow();
         let hash = result.stats.hash;
-        Recording::new(&state.options, hash, failure.as_ref(), records).write(file.as_ref())?;
+        Recording::new(state.options.setup(), hash, failure.as_ref(), records)
+            .write(file.as_ref())?;
     }
     Ok(print_result(&result))
 }
@@ -120,6 +122,7 @@ fn summarize(report: &Report) -> CaseResult {
         faults: counts.faults as u64,
         drawn: counts.drawn as u64,
         cpu_us,
+        small_run: None,
     };
     let invariant = failure.as_ref().map(|failure| failure.invariant.to_owned());
     CaseResult { exit, stats, tally: trace.tally.clone(), invariant, text }

@@ -5,20 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, Mutex};
 use std::time::Instant;
 
+use norn_harness::case_result::CaseResult;
+use norn_harness::report::RunStatus;
+
 use norn_node::Error;
 use prost_reflect::{
     DescriptorPool, DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, Value,
 };
 
 use super::args::Args;
-use super::case_result::CaseResult;
 use super::conditions::SeedYield;
 use super::launch::Launcher;
 use super::runner::run_core;
 use super::{conditions, parallel};
 use crate::checkers::responses::allowances::Allowance;
 use crate::event_log::api_coverage::{self, Coverage};
-use crate::event_log::report::RunStatus;
 use crate::run_plan::case::{Case, Tier};
 use crate::run_plan::overlap::{self, Activity, Interruption};
 

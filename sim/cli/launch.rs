@@ -6,13 +6,14 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use norn_harness::case_result::CaseResult;
+use norn_harness::failure::Failure;
+use norn_harness::report::{RunStatus, Stats, parse_invariant};
+use norn_harness::tally::EventCounts;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use rustix::time::ClockId;
 
-use crate::cli::case_result::CaseResult;
-use crate::event_log::history::Failure;
-use crate::event_log::report::{RunStatus, Stats, describe_failure, parse_invariant};
-use crate::event_log::tally::EventCounts;
+use crate::event_log::verdict::describe_failure;
 use crate::run_plan::case::Case;
 
 const CLUSTER: &str = "norn-sim-cluster";
@@ -179,7 +180,7 @@ fn build(
     eprintln!("building {program} (RUSTFLAGS=\"{flags}\")");
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
-        .args(["build", "--quiet", "--profile", profile, "--bin", program])
+        .args(["build", "--profile", profile, "--bin", program])
         .arg("--manifest-path")
         .arg(sim.join("Cargo.toml"))
         .arg("--features")

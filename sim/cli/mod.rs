@@ -1,18 +1,17 @@
 //! The commands of `norn-sim`: finding failing seeds, and shrinking them.
 
 mod args;
-pub(crate) mod case_result;
 #[cfg(madsim)]
 pub mod cluster_program;
 pub mod command;
 mod conditions;
 pub(crate) mod coverage;
-pub mod failure_file;
 pub(crate) mod launch;
 pub(crate) mod mutant_list;
 pub(crate) mod mutants;
 mod parallel;
 pub(crate) mod progress;
 mod regressions;
+mod results;
 pub mod runner;
 pub(crate) mod shrink;

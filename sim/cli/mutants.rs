@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
+use norn_harness::report::{self, RunStatus};
 use norn_mutate::Detector;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::ClockId;
@@ -18,7 +19,6 @@ use crate::cli::mutant_list::{self, Mutant};
 use crate::cli::parallel;
 use crate::core_tier::restored::restore;
 use crate::core_tier::run::run;
-use crate::event_log::report::{self, RunStatus};
 use crate::run_plan::case::{Case, parse_seed_file};
 
 /// Distance between the first seeds of two trials. No trial runs that many seeds.

@@ -4,11 +4,13 @@
 //! restores its bug. If it no longer fails with that mutant, another one is searched for and
 //! shrunk.
 
+use norn_harness::report::RunStatus;
+use norn_harness::shrink::{Budget, Search};
+
 use crate::cli::args::Args;
 use crate::cli::mutant_list;
 use crate::cli::runner::Runner;
-use crate::cli::shrink::{Budget, Shrinker};
-use crate::event_log::report::RunStatus;
+use crate::cli::shrink::shrink;
 use crate::run_plan::case::{Case, parse_seed_line};
 use crate::run_plan::reductions::Reductions;
 
@@ -70,8 +72,9 @@ fn find(runner: &Runner, case: &Case, args: &Args) -> Result<Option<Case>, Strin
             }
 
             let budget = Budget::new(args.runs, args.time);
-            let mut shrinker = Shrinker::new(&candidate, budget, |case| runner.run(case))?;
-            return shrinker.shrink().map(Some);
+            let mut search = Search::begin(&candidate, budget, |case: &Case| runner.run(case))?;
+            search.iter_mut().try_for_each(shrink)?;
+            return Ok(search.map(|search| search.best));
         }
 
         cpu_us += ran.stats.cpu_us;

@@ -2,15 +2,19 @@
 
 use std::path::Path;
 
+use norn_harness::case_result::CaseResult;
+use norn_harness::causes;
+use norn_harness::panics;
+use norn_harness::recording::Recording;
+use norn_harness::recording::Setup;
+use norn_harness::report::{RunStatus, Stats};
+use norn_harness::small_runs::RecordedRun;
 use rustix::time::ClockId::ThreadCPUTime;
 
-pub use crate::cli::case_result::CaseResult;
 use crate::cli::launch::{Launcher, cpu_us};
 use crate::cli::mutant_list;
 use crate::core_tier::run::{Report, run};
-use crate::event_log::recording::Recording;
-use crate::event_log::report::{RunStatus, Stats, describe_failure};
-use crate::machine::panics;
+use crate::event_log::verdict::describe_failure;
 use crate::run_plan::case::{Case, Tier};
 
 /// The programs that run cases.
@@ -62,6 +66,17 @@ impl Runner {
         }
     }
 
+    /// Like [`Runner::run`]. A failing case is run again, to add the events that have led there.
+    pub(crate) fn run_and_explain(&self, case: &Case) -> Result<CaseResult, String> {
+        let mut ran = self.run(case)?;
+
+        // The events of a run that does not end would not fit into memory.
+        if ran.invariant.as_ref().is_some_and(|invariant| invariant != "Every run terminates.") {
+            ran.text = self.record(case)?.0.text;
+        }
+        Ok(ran)
+    }
+
     /// Runs a case in another process, whatever its tier.
     pub(crate) fn run_in_subprocess(&self, case: &Case) -> Result<CaseResult, String> {
         self.launch(case, None)
@@ -69,14 +84,17 @@ impl Runner {
 
     /// Runs a case and records all its events.
     pub fn record(&self, case: &Case) -> Result<(CaseResult, Recording), String> {
-        if self.runs_in_process(case)
+        let (mut ran, recording) = if self.runs_in_process(case)
             && let (ran, Some(recording)) = run_core(case, true)
         {
-            return Ok((ran, recording));
-        }
+            (ran, recording)
+        } else {
+            let file = tempfile::NamedTempFile::new().map_err(|error| error.to_string())?;
+            (self.launch(case, Some(file.path()))?, Recording::read(file.path())?)
+        };
 
-        let file = tempfile::NamedTempFile::new().map_err(|error| error.to_string())?;
-        Ok((self.launch(case, Some(file.path()))?, Recording::read(file.path())?))
+        ran.text += &causes::explain(&recording);
+        Ok((ran, recording))
     }
 
     fn runs_in_process(&self, case: &Case) -> bool {
@@ -105,12 +123,37 @@ pub fn run_core(case: &Case, keeps_records: bool) -> (CaseResult, Option<Recordi
     };
 
     let mut ran = summarize(&report);
+    if let Some(small_run) = &report.small_run {
+        ran = summarize_small_run(&report, small_run, ran);
+    }
     ran.stats.cpu_us = cpu_us(ThreadCPUTime) - started;
 
     let recording = report.records.take().map(|records| {
-        Recording::new(&report.options, report.trace_hash, report.failure.as_ref(), records)
+        let (setup, records) = match report.small_run {
+            Some(RecordedRun { name, nodes, records, .. }) => {
+                let options = format!("the small simulation of {name}");
+                (Setup { nodes, machines: nodes, options, ..Setup::default() }, records)
+            }
+            None => (report.options.setup(), records),
+        };
+        Recording::new(setup, report.trace_hash, report.failure.as_ref(), records)
     });
     (ran, recording)
+}
+
+/// Replaces what `ran` says about the cluster, which has not run.
+fn summarize_small_run(report: &Report, run: &RecordedRun, ran: CaseResult) -> CaseResult {
+    let seed = report.options.seed;
+    let events = run.records.len() as u64;
+
+    let mut text = format!(
+        "seed {seed}: trace {:016x}, small simulation {} ({}), {events} events\n",
+        report.trace_hash, run.number, run.name
+    );
+    describe_failure(seed, report.failure.as_ref(), &mut text);
+
+    let stats = Stats { events, drawn: run.steps as u64, small_run: Some(run.number), ..ran.stats };
+    CaseResult { stats, text, ..ran }
 }
 
 fn panic_result(seed: u64, message: &str) -> CaseResult {
@@ -161,6 +204,7 @@ fn summarize(report: &Report) -> CaseResult {
         faults: report.counts.faults as u64,
         drawn: report.drawn as u64,
         cpu_us: 0,
+        small_run: None,
     };
 
     let invariant = report.failure.as_ref().map(|failure| failure.invariant.to_owned());

@@ -1,311 +1,165 @@
-//! Shrinking: removes everything that a failing run does not need to violate the same invariant.
-//! Time and operations come first, because shorter runs are faster. Then come faults, rates,
-//! clients, watchers, members and keys, repeated while it helps.
-//!
-//! Lists are reduced by delta debugging: halves, then quarters, down to single elements.
+//! The order in which a failing run is reduced. Time and operations come first, because shorter
+//! runs are faster. Then come faults, rates, clients, watchers, keys and members, repeated while it
+//! helps. A small simulation has only steps.
 
-use std::fmt;
-use std::time::{Duration, Instant};
+use norn_harness::case_result::CaseResult;
+use norn_harness::report::Stats;
+use norn_harness::shrink::Search;
 
-use crate::cli::runner::CaseResult;
 use crate::run_plan::case::{Case, Tier};
 use crate::run_plan::options::Options;
 use crate::run_plan::reduction_syntax::RATES;
-use crate::run_plan::reductions::{
-    CLUSTER, COMPONENTS, DISASTERS, KNOBS, OUTAGES, Reductions, SCENARIOS,
-};
-
-/// Limits for the number of runs and for the time.
-pub(crate) struct Budget {
-    runs: usize,
-    until: Option<Instant>,
-}
-
-impl Budget {
-    pub(crate) fn new(runs: usize, time: Option<Duration>) -> Budget {
-        Budget { runs, until: time.map(|time| Instant::now() + time) }
-    }
-
-    fn spend(&mut self) -> bool {
-        let is_left = self.runs > 0 && self.until.is_none_or(|until| Instant::now() < until);
-        self.runs = self.runs.saturating_sub(1);
-        is_left
-    }
-}
-
-/// Size of a case, to show how much is left.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct CaseSize {
-    pub nodes: usize,
-    pub clients: usize,
-    pub watchers: usize,
-    pub keys: u64,
-    /// Operations that clients make.
-    pub ops: u64,
-    pub(crate) faults: usize,
-    pub(crate) rates: usize,
-    pub safety_us: u64,
-}
-
-impl fmt::Display for CaseSize {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let CaseSize { nodes, clients, watchers, keys, ops, faults, rates, safety_us } = self;
-        let ms = safety_us / 1000;
-        write!(
-            f,
-            "{nodes} members, {clients} clients, {watchers} watchers, {keys} keys, {ops} operations, \
-             {faults} faults, {rates} rates, {ms} ms"
-        )
-    }
-}
+use crate::run_plan::reductions::{CLUSTER, COMPONENTS, DISASTERS, KNOBS, OUTAGES, SCENARIOS};
 
 /// Maximum number of passes. Removing one thing can make another unnecessary.
 const ROUNDS: usize = 4;
-
-pub(crate) struct Shrinker<R> {
-    run: R,
-    budget: Budget,
-    best: Case,
-    ops: u64,
-    drawn: u64,
-    faults: usize,
-    invariant: String,
-    runs: usize,
-    /// Whether every step is printed.
-    pub(crate) tells: bool,
-}
-
 /// Maximum number of operations for delta debugging. Longer runs are only truncated.
 const DELTA_OPS_MAX: u64 = 20_000;
 
-type ListSelector = fn(&mut Reductions) -> &mut Option<Vec<usize>>;
+/// Runs a case.
+pub(crate) trait Run: Fn(&Case) -> Result<CaseResult, String> {}
 
-impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
-    /// # Errors
-    /// The case violates no invariant, or cannot be run.
-    pub(crate) fn new(case: &Case, budget: Budget, run: R) -> Result<Shrinker<R>, String> {
-        let ran = run(case)?;
-        let Some(invariant) = ran.invariant else {
-            return Err(format!(
-                "nothing to shrink: {} violated no invariant",
-                case.command_line()
-            ));
-        };
+impl<R: Fn(&Case) -> Result<CaseResult, String>> Run for R {}
 
-        Ok(Shrinker {
-            run,
-            budget,
-            best: case.clone(),
-            ops: ran.stats.ops,
-            drawn: ran.stats.drawn,
-            faults: ran.stats.faults as usize,
-            invariant,
-            runs: 1,
-            tells: false,
-        })
+/// How much of a case is left.
+pub(crate) fn describe_size(case: &Case, stats: &Stats) -> String {
+    let options = case.options();
+    let less = &case.less;
+    let left = |list: &Option<Vec<usize>>, all: usize| list.as_ref().map_or(all, Vec::len);
+
+    if stats.small_run.is_some() {
+        return format!(
+            "{} steps, {} events",
+            left(&less.steps, stats.drawn as usize),
+            stats.events
+        );
     }
 
-    pub(crate) fn invariant(&self) -> &str {
-        &self.invariant
+    format!(
+        "{} members, {} clients, {} watchers, {} keys, {} operations, {} faults, {} rates, {} ms, \
+         {} events",
+        options.nodes,
+        left(&less.clients, options.clients),
+        left(&less.watchers, options.watchers),
+        options.keys,
+        stats.ops,
+        left(&less.faults, stats.faults as usize),
+        RATES.iter().filter(|(_, off)| has_rate(&options, *off)).count(),
+        options.safety_us / 1000,
+        stats.events,
+    )
+}
+
+/// Makes the best case of the search as small as its budget allows.
+///
+/// # Errors
+/// A case cannot be run.
+pub(crate) fn shrink(search: &mut Search<Case, impl Run>) -> Result<(), String> {
+    if let Some(number) = search.stats.small_run {
+        search.attempt("other simulations", |case| case.less.small_run = Some(number))?;
+
+        return repeat(search, |search| {
+            search.shrink_list("steps", |case| &mut case.less.steps, search.stats.drawn as usize)
+        });
     }
 
-    pub(crate) fn runs(&self) -> usize {
-        self.runs
+    // The small simulations of the cluster tier have no parts that could be left out.
+    if search.best.less.off.contains(&CLUSTER) || turn_off(search, CLUSTER)? {
+        return Ok(());
     }
 
-    pub(crate) fn size(&self) -> CaseSize {
-        let options = self.best.options();
-        let less = &self.best.less;
-        let left = |list: &Option<Vec<usize>>, all: usize| list.as_ref().map_or(all, Vec::len);
-        let rates = RATES.iter().filter(|(_, off)| self.has_rate(*off)).count();
+    let late_parts: &[&str] = match search.best.tier {
+        Tier::Core => &[COMPONENTS, OUTAGES],
+        Tier::Cluster => &[COMPONENTS, DISASTERS, SCENARIOS, OUTAGES],
+    };
+    for part in late_parts {
+        turn_off(search, part)?;
+    }
 
-        CaseSize {
-            nodes: options.nodes,
-            clients: left(&less.clients, options.clients),
-            watchers: left(&less.watchers, options.watchers),
-            keys: options.keys,
-            ops: self.ops,
-            faults: left(&less.faults, self.faults),
-            rates,
-            safety_us: options.safety_us,
+    repeat(search, shrink_cluster)
+}
+
+fn repeat<R: Run>(
+    search: &mut Search<Case, R>,
+    pass: impl Fn(&mut Search<Case, R>) -> Result<(), String>,
+) -> Result<(), String> {
+    for _ in 0..ROUNDS {
+        let before = search.best.clone();
+        pass(search)?;
+
+        if search.best == before {
+            break;
         }
     }
+    Ok(())
+}
 
-    /// # Errors
-    /// A case cannot be run.
-    pub(crate) fn shrink(&mut self) -> Result<Case, String> {
-        // A failure is either in the cluster, or in a component run, which cannot be shrunk.
-        let has_cluster = !self.best.less.off.contains(&CLUSTER);
-        if !has_cluster || self.attempt(CLUSTER, |less| less.off.push(CLUSTER))? {
-            return Ok(self.best.clone());
+/// One pass over everything that a cluster's run consists of.
+fn shrink_cluster(search: &mut Search<Case, impl Run>) -> Result<(), String> {
+    let whole = search.best.options().unreduced();
+
+    let safety_ms = search.best.options().safety_us / 1000;
+    search.shrink_number(1, safety_ms, "time", |case, ms| case.less.safety_us = Some(ms * 1000))?;
+    search.shrink_number(0, search.stats.drawn, "operations", |case, ops| {
+        case.less.ops = Some(ops as usize);
+    })?;
+
+    search.shrink_list("faults", |case| &mut case.less.faults, search.stats.faults as usize)?;
+    for (name, off) in RATES {
+        if has_rate(&search.best.options(), off) {
+            turn_off(search, name)?;
         }
-
-        let late_parts: &[&str] = match self.best.tier {
-            Tier::Core => &[COMPONENTS, OUTAGES],
-            Tier::Cluster => &[COMPONENTS, DISASTERS, SCENARIOS, OUTAGES],
-        };
-        for &part in late_parts {
-            if !self.best.less.off.contains(&part) {
-                self.attempt(part, |less| less.off.push(part))?;
-            }
-        }
-
-        for _ in 0..ROUNDS {
-            let before = self.best.clone();
-            self.shrink_once()?;
-
-            if self.best == before {
-                break;
-            }
-        }
-        Ok(self.best.clone())
+    }
+    if search.best.options().tiny_knobs() > 0 {
+        turn_off(search, KNOBS)?;
     }
 
-    /// One pass over everything that can be reduced.
-    fn shrink_once(&mut self) -> Result<(), String> {
-        let unreduced = self.best.options().unreduced();
+    search.shrink_list("clients", |case| &mut case.less.clients, whole.clients)?;
+    search.shrink_list("watchers", |case| &mut case.less.watchers, whole.watchers)?;
 
-        self.shrink_time()?;
-        self.shrink_op_count()?;
+    let keys = search.best.options().keys;
+    search.shrink_number(1, keys, "keys", |case, count| case.less.keys = Some(count))?;
+    if search.stats.drawn <= DELTA_OPS_MAX {
+        search.shrink_list(
+            "operations",
+            |case| &mut case.less.asks,
+            search.stats.drawn as usize,
+        )?;
+    }
 
-        self.shrink_list("faults", |less| &mut less.faults, self.faults)?;
-        self.shrink_rates()?;
-        if self.best.options().tiny_knobs() > 0 {
-            self.attempt(KNOBS, |less| less.off.push(KNOBS))?;
+    // Members come last. With fewer of them, the whole run differs and may violate another
+    // invariant.
+    for nodes in (1..search.best.options().nodes).step_by(2) {
+        if search.attempt("members", |case| case.less.nodes = Some(nodes))? {
+            break;
         }
-
-        self.shrink_list("clients", |less| &mut less.clients, unreduced.clients)?;
-        self.shrink_list("watchers", |less| &mut less.watchers, unreduced.watchers)?;
-        let keys = self.best.options().keys;
-        self.shrink_number(1, keys, "keys", |less, count| less.keys = Some(count))?;
-        if self.drawn <= DELTA_OPS_MAX {
-            self.shrink_list("operations", |less| &mut less.asks, self.drawn as usize)?;
-        }
-
-        // Members come last. With fewer of them, the whole run differs and may violate another
-        // invariant.
-        self.shrink_members()
     }
+    Ok(())
+}
 
-    fn shrink_rates(&mut self) -> Result<(), String> {
-        for (name, off) in RATES {
-            if !self.best.less.off.contains(&name) && self.has_rate(off) {
-                self.attempt(name, |less| less.off.push(name))?;
-            }
-        }
-        Ok(())
-    }
+/// Returns whether the run still fails without a part that it has had so far.
+fn turn_off(search: &mut Search<Case, impl Run>, part: &'static str) -> Result<bool, String> {
+    let is_off = search.best.options().less.off.contains(&part);
 
-    fn shrink_members(&mut self) -> Result<(), String> {
-        for nodes in (1..self.best.options().nodes).filter(|nodes| nodes % 2 == 1) {
-            if self.attempt("members", |less| less.nodes = Some(nodes))? {
-                break;
-            }
-        }
-        Ok(())
-    }
+    Ok(!is_off && search.attempt(part, |case| case.less.off.push(part))?)
+}
 
-    /// Whether the run has this rate, so that turning it off changes something.
-    fn has_rate(&self, off: fn(&mut Options)) -> bool {
-        let options = self.best.options();
-        let mut without = options.clone();
-        off(&mut without);
-        format!("{without:?}") != format!("{options:?}")
-    }
+/// Whether the run has this rate, so that turning it off changes something.
+fn has_rate(options: &Options, off: fn(&mut Options)) -> bool {
+    let mut without = options.clone();
+    off(&mut without);
 
-    /// Shortens the fault phase.
-    fn shrink_time(&mut self) -> Result<(), String> {
-        let most = self.best.options().safety_us / 1000;
-        self.shrink_number(1, most, "time", |less, ms| less.safety_us = Some(ms * 1000))
-    }
-
-    fn shrink_op_count(&mut self) -> Result<(), String> {
-        self.shrink_number(0, self.drawn, "operations", |less, ops| less.ops = Some(ops as usize))
-    }
-
-    /// Bisects for the smallest number with which the run still fails.
-    fn shrink_number(
-        &mut self,
-        least: u64,
-        most: u64,
-        what: &str,
-        set: impl Fn(&mut Reductions, u64),
-    ) -> Result<(), String> {
-        let mut low = least;
-        let mut high = most;
-
-        while low < high {
-            let middle = low + (high - low) / 2;
-            if self.attempt(what, |less| set(less, middle))? {
-                high = middle;
-            } else {
-                low = middle + 1;
-            }
-
-            // The last hundredth is not worth the runs that it takes.
-            if high - low <= most / 100 {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Finds a smallest part of a list with which the run still fails, by delta debugging.
-    fn shrink_list(&mut self, what: &str, list: ListSelector, all: usize) -> Result<(), String> {
-        let selected = list(&mut self.best.less.clone()).clone();
-        let mut left = selected.unwrap_or_else(|| (0..all).collect());
-
-        let mut chunk = left.len();
-        while chunk > 0 {
-            let mut start = 0;
-            while start < left.len() {
-                let end = (start + chunk).min(left.len());
-                let without = [&left[..start], &left[end..]].concat();
-                if self.attempt(what, |less| *list(less) = Some(without.clone()))? {
-                    left = without;
-                } else {
-                    start = end;
-                }
-            }
-            chunk = if chunk == 1 { 0 } else { chunk.div_ceil(2) };
-        }
-        Ok(())
-    }
-
-    /// Runs the best case so far with a change. If it violates the same invariant, it becomes the
-    /// new best.
-    fn attempt(
-        &mut self,
-        what: &str,
-        change: impl FnOnce(&mut Reductions),
-    ) -> Result<bool, String> {
-        let mut case = self.best.clone();
-        change(&mut case.less);
-        if case == self.best || !self.budget.spend() {
-            return Ok(false);
-        }
-
-        self.runs += 1;
-        let ran = (self.run)(&case)?;
-
-        let is_same = ran.invariant.as_ref() == Some(&self.invariant);
-        if is_same {
-            self.ops = ran.stats.ops;
-            self.drawn = ran.stats.drawn;
-            self.best = case;
-            if self.tells {
-                println!("run {:3}, {what}: {}", self.runs, self.size());
-            }
-        }
-        Ok(is_same)
-    }
+    format!("{without:?}") != format!("{options:?}")
 }
 
 #[cfg(test)]
 mod tests {
+    use norn_harness::report::RunStatus;
+    use norn_harness::shrink::Budget;
+    use norn_harness::tally::EventCounts;
+
     use super::*;
-    use crate::event_log::report::{RunStatus, Stats};
-    use crate::event_log::tally::EventCounts;
+    use crate::run_plan::reductions::Reductions;
 
     /// A case that fails if it has faults 3 and 17, client 1, and at least ten operations.
     fn run(case: &Case) -> Result<CaseResult, String> {
@@ -332,22 +186,24 @@ mod tests {
 
     #[test]
     fn shrinker_minimizes_a_failing_case() {
-        let mut shrinker = Shrinker::new(&case(), Budget::new(1000, None), run).unwrap();
-        let less = shrinker.shrink().unwrap().less;
+        let mut search = Search::begin(&case(), Budget::new(1000, None), run).unwrap().unwrap();
+        shrink(&mut search).unwrap();
+
+        let less = &search.best.less;
         assert_eq!(less.faults, Some(vec![3, 17]));
         assert_eq!(less.clients, Some(vec![1]));
         assert_eq!((less.ops, less.keys), (Some(10), Some(1)));
-        let size = shrinker.size();
-        assert_eq!((size.faults, size.clients, size.nodes, size.watchers), (2, 1, 1, 0));
+        assert_eq!(search.best.options().nodes, 1);
     }
 
     #[test]
     fn shrinker_respects_budget() {
-        let mut shrinker = Shrinker::new(&case(), Budget::new(7, None), run).unwrap();
-        let small = shrinker.shrink().unwrap();
-        assert_eq!(shrinker.runs(), 8);
-        assert!(run(&small).unwrap().invariant.is_some());
+        let mut search = Search::begin(&case(), Budget::new(7, None), run).unwrap().unwrap();
+        shrink(&mut search).unwrap();
+        assert_eq!(search.runs, 8);
+        assert!(run(&search.best).unwrap().invariant.is_some());
+
         let whole = Case { less: Reductions { ops: Some(1), ..Reductions::default() }, ..case() };
-        assert!(Shrinker::new(&whole, Budget::new(7, None), run).is_err());
+        assert!(Search::begin(&whole, Budget::new(7, None), run).unwrap().is_none());
     }
 }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
@@ -13,8 +15,6 @@ use super::channel::Channel;
 use super::members;
 use super::membership::PEER_PORT;
 use super::state::{State, state};
-use crate::event_log::record::EventKind;
-use crate::rng::Rng;
 
 /// The other port at which a member can be.
 const OTHER_PORT: u16 = 2480;

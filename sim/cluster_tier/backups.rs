@@ -6,6 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use norn_files::DataDirPaths;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::Rng;
 use norn_server::platform::runtime::simulated as world;
 use norn_server::platform::runtime::time::timeout;
 use norn_storage::{Disk, DiskOp, FileName};
@@ -17,8 +19,6 @@ use super::addresses::peer_url;
 use super::channel::Channel;
 use super::state::{Backup, State, state};
 use crate::checkers::responses::snapshots::check_database;
-use crate::event_log::history::{CheckResult, Failure};
-use crate::rng::Rng;
 
 /// Timeout for saving a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);

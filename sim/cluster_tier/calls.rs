@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::task::spawn_local;
+use norn_harness::failure::Failure;
+use norn_harness::record::EventKind;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::time::timeout;
 use prost::Message as _;
@@ -13,8 +15,6 @@ use super::channel::{CallError, Channel, Rpc, decode};
 use super::channel_pool::{ChannelPool, ChannelUse, REQUEST_TIMEOUT};
 use super::state::{State, state};
 use crate::driver::calls::{Call, Caller, HistoryWatch, create_watch};
-use crate::event_log::history::Failure;
-use crate::event_log::record::EventKind;
 use crate::workload::rpc::Request;
 use crate::workload::watch_cancel;
 

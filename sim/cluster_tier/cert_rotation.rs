@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use norn_harness::rng::Rng;
+
 use super::certificates::Certificates;
 use super::state::{State, state};
-use crate::rng::Rng;
 
 /// Time in which a starting member reads its certificate and reports that it is unusable.
 const STARTUP_US: u64 = 1_000_000;

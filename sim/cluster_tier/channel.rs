@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::task::spawn_local;
+use norn_harness::failure::Failure;
+use norn_harness::rng::Rng;
 use norn_node::{AuthCall, Error, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_server::connections::tls::MaybeTlsStream;
@@ -28,8 +30,6 @@ use self::style::{CallStyle, Entry};
 use super::credentials::{PASSWORD, ROOT};
 use super::state::{State, try_state};
 use crate::checkers::model::validation::{Consistency, consistency};
-use crate::event_log::history::Failure;
-use crate::rng::Rng;
 use crate::workload::rpc::Request;
 
 pub(crate) const CLIENT_PORT: u16 = 2379;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
 use norn_server::platform::runtime::simulated as world;
 use norn_server::platform::runtime::time::Instant;
 
@@ -13,8 +15,6 @@ use super::state::{State, state};
 use super::{library, proxy};
 use crate::driver::client::{AttemptEnd, Client};
 use crate::event_log::history::{OpRequest, Outcome};
-use crate::event_log::record::EventKind;
-use crate::rng::Rng;
 use crate::run_plan::profile::Profile;
 use crate::workload;
 

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use norn_harness::rng::Rng;
+
 use super::addresses::{peer_url, url};
 use super::certificates::Certificates;
 use super::state::State;
 use super::{recordings, users};
-use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 

@@ -11,9 +11,10 @@ mod wrong_directory;
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::rng::Rng;
+
 use super::channel_pool::REQUEST_TIMEOUT;
 use super::state::State;
-use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::DISASTERS;

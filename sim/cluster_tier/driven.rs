@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use norn_harness::disruption::Disruption;
+use norn_harness::fault::Direction;
+use norn_harness::fault_log::{MachineFault, OPEN_ENDED};
+use norn_harness::record::EventKind;
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
@@ -20,12 +24,8 @@ use crate::checkers::monitors::node::{FileHistory, Overlaps};
 use crate::driver::calls::{Call, CallGenerator};
 use crate::driver::operator::{MemberReport, Task};
 use crate::driver::{Cluster, MemberView};
-use crate::event_log::fault_log::{MachineFault, OPEN_ENDED};
 use crate::event_log::history::{OpRequest, Outcome};
-use crate::event_log::record::EventKind;
 use crate::machine::damage;
-use crate::run_plan::disruption::Disruption;
-use crate::run_plan::fault::Direction;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 

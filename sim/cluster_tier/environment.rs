@@ -6,6 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::record::{EventKind, NodeStatus};
+use norn_harness::rng::Rng;
 use norn_node::{Config, Node, NodeInput, NodeOutput};
 use norn_raft::{Message, MessageKind};
 use norn_server::platform::runtime::disk::Reader;
@@ -17,10 +20,9 @@ use super::state::{Event, State};
 use crate::checkers::invariants::state::check_data;
 use crate::driver::MemberStatus;
 use crate::driver::operator::MemberReport;
-use crate::event_log::history::{CheckResult, Failure};
-use crate::event_log::record::{EventKind, NodeStatus};
+use crate::event_log::of_node::fold_response;
+use crate::event_log::of_node::status_of;
 use crate::machine::CrashPoint;
-use crate::rng::Rng;
 use crate::run_plan::options::{checkpoint_interval_ms, watch_limits};
 
 pub(super) struct SeededEnvironment {
@@ -216,7 +218,7 @@ impl Environment for SeededEnvironment {
         }
 
         state.counts.borrow_mut().turns += 1;
-        state.trace.borrow_mut().record_status(State::now_us(), host, NodeStatus::from_node(node));
+        state.trace.borrow_mut().record_status(State::now_us(), host, status_of(node));
         record_member_status(state, host, node);
         trigger_faults(state, host, node);
         observe_membership(state, node);
@@ -311,7 +313,7 @@ impl Environment for SeededEnvironment {
     fn on_output(&mut self, host: Host, output: &NodeOutput) {
         let mut trace = self.state.trace.borrow_mut();
         for (_, result) in &output.replies {
-            trace.fold_response(result);
+            fold_response(&mut trace, result);
         }
 
         if !self.state.is_over.get() {

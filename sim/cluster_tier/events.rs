@@ -3,12 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::rng::Rng;
+
 use norn_server::platform::runtime::simulated as world;
 
 use super::members;
 use super::state::{Event, State};
 use crate::driver::{operator, rules};
-use crate::rng::Rng;
 
 /// The cluster, as the drivers that both tiers share see it.
 pub(super) struct DrivenCluster<'a> {

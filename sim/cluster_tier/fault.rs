@@ -1,7 +1,8 @@
 //! The faults of the cluster tier: those of the core tier, plus those that need whole machines.
 
-use crate::rng::Rng;
-use crate::run_plan::fault::{self, Fault, FaultKind};
+use norn_harness::fault::{self, Fault, FaultKind};
+use norn_harness::rng::Rng;
+
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::Reductions;
@@ -137,7 +138,7 @@ pub(super) fn draw(
 
 fn draw_all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, ClusterFault)> {
     // This tier has only one kind of bad disk, and only one build to run.
-    let drawn = fault::draw(options, shared).into_iter();
+    let drawn = fault::draw(&options.fault_plan(), shared).into_iter();
     let drawn = drawn.filter(|(_, fault)| fault.kind().occurs_in_tier(true));
     let mut faults: Vec<_> = drawn.map(|(at, fault)| (at, ClusterFault::Shared(fault))).collect();
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::event_log::history::Failure;
+use norn_harness::failure::Failure;
 
 /// Lock holders and elected leaders that have not been notified of a loss.
 #[derive(Default)]

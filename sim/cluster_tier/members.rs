@@ -4,6 +4,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use madsim::task::spawn_local;
+use norn_harness::failure::Failure;
+use norn_harness::fault::Fault;
+use norn_harness::fault_log::{self, MachineFault, OPEN_ENDED};
+use norn_harness::network::Network;
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
 use norn_server::config::MemberConfig;
 use norn_server::config::flags;
 use norn_server::log::Log;
@@ -14,13 +20,7 @@ use super::fault::ClusterFault;
 use super::state::{Event, State, state};
 use super::{command_line, rot};
 use crate::driver::operator::Task;
-use crate::event_log::fault_log::{self, MachineFault, OPEN_ENDED};
-use crate::event_log::history::Failure;
-use crate::event_log::record::EventKind;
 use crate::machine::CrashPoint;
-use crate::machine::network::Network;
-use crate::rng::Rng;
-use crate::run_plan::fault::Fault;
 
 /// Of this many partitions, two reject connections instead of dropping packets, and after one the
 /// old connections stay dead.
@@ -385,7 +385,7 @@ fn inject_partition(state: &Rc<State>, draw: u64, for_us: u64) {
     let links = Network::draw_partition(&mut Rng::new(draw), state.options.machines(), leader);
 
     // A firewall that rejects gives members false evidence that their peers are down.
-    match crate::rng::mix(draw) % PARTITION_STYLES {
+    match norn_harness::rng::mix(draw) % PARTITION_STYLES {
         0 | 1 => world::reject(links.iter().copied()),
         2 => {
             for &(from, to) in &links {

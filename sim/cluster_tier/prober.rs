@@ -4,6 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use madsim::task::spawn_local;
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated as world;
@@ -13,8 +15,6 @@ use super::channel::{CallError, Channel};
 use super::state::{State, state};
 use super::{address_changes, backups, calls, cert_rotation, recipes, relay};
 use crate::event_log::history::OpRequest;
-use crate::event_log::record::EventKind;
-use crate::rng::Rng;
 use crate::workload;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,6 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::failure::Failure;
+use norn_harness::fault_log::ClusterFault;
+use norn_harness::record::EventKind;
 use norn_server::log::Log;
 use norn_server::platform::runtime::net::address;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
@@ -12,9 +15,6 @@ use super::addresses::url;
 use super::certificates::Certificates;
 use super::channel::CLIENT_PORT;
 use super::state::{State, state};
-use crate::event_log::fault_log::ClusterFault;
-use crate::event_log::history::Failure;
-use crate::event_log::record::EventKind;
 
 /// Runs the proxy on its machine, and restarts it now and then during the faults.
 pub(super) async fn run(state: Rc<State>, host: usize) {

@@ -3,11 +3,12 @@
 
 use std::rc::Rc;
 
+use norn_harness::failure::Failure;
+use norn_harness::rng::Rng;
+
 use super::events::run_until;
 use super::scenarios::has_default_limits;
 use super::state::State;
-use crate::event_log::history::Failure;
-use crate::rng::Rng;
 
 /// Longer than the interval of every background check that a seed enables.
 const WINDOW_US: u64 = 1_200_000;

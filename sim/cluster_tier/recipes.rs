@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::task::spawn_local;
+use norn_harness::rng::Rng;
 use norn_node::Method;
 use norn_proto::mvccpb::KeyValue;
 use norn_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
@@ -14,7 +15,6 @@ use prost::Message as _;
 use super::channel::{CallError, Channel, Rpc, Style, decode};
 use super::state::{State, state};
 use crate::checkers::invariants::queues;
-use crate::rng::Rng;
 use crate::workload::lock::CLIENT_LOCK_PREFIX;
 
 /// Enough clients for a queue. One seed in this many has them.

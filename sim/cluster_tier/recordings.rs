@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use norn_harness::failure::{CheckResult, Failure};
+
 use norn_node::{Node, NodeEvent};
 
 use super::state::State;
-use crate::event_log::history::{CheckResult, Failure};
 use crate::flight::member::{RecordedMember, ReplayStep};
 
 /// Size limit of a member's recording. A part is a 64th of it, so most incarnations have several

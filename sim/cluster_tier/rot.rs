@@ -3,11 +3,12 @@
 //! As in the core tier: at most one member per run, with at least three voters, and only a corrupt
 //! WAL is a reason to replace it.
 
+use norn_harness::fault_log::{MachineFault, OPEN_ENDED};
+use norn_harness::record::EventKind;
+
 use norn_server::platform::runtime::simulated as world;
 
 use super::state::State;
-use crate::event_log::fault_log::{MachineFault, OPEN_ENDED};
-use crate::event_log::record::EventKind;
 use crate::machine::damage;
 use crate::run_plan::profile::Profile;
 

@@ -4,6 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use madsim::task::spawn_local;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::panics;
+use norn_harness::rng::Rng;
+use norn_harness::trace::Trace;
 use norn_server::platform::runtime::simulated::{self as world, Clock};
 
 use super::environment::SeededEnvironment;
@@ -20,10 +24,6 @@ use crate::checkers::verdict::{self, RunHistory};
 use crate::driver::recovery::{self, CONVERGENCE_US};
 use crate::driver::rules::ArmedRules;
 use crate::driver::{every_call, idle, operator, outage, overlap};
-use crate::event_log::history::{CheckResult, Failure};
-use crate::event_log::trace::Trace;
-use crate::machine::panics;
-use crate::rng::Rng;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::CLUSTER;

@@ -7,6 +7,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::panics;
+use norn_harness::rng::Rng;
 use norn_knobs::conditions;
 use norn_node::{Config, Node, NodeInput};
 use norn_raft::Message;
@@ -16,8 +18,6 @@ use norn_server::platform::runtime::simulated::{self as world, Environment, Host
 use tokio::sync::Notify;
 
 use super::{channel, members};
-use crate::machine::panics;
-use crate::rng::Rng;
 use crate::run_plan::options::Options;
 
 /// Typical network and disk latency within one data centre, in microseconds.

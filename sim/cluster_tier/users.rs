@@ -1,8 +1,9 @@
 //! Authentication flags. The generated calls enable it while clients work. Tokens expire, members
 //! lose them on restart, and clients fetch new ones, as etcd's clients do.
 
+use norn_harness::rng::mix;
+
 use super::state::State;
-use crate::rng::mix;
 use crate::run_plan::options::TOKEN_TTL_S;
 
 /// Flags of `nornd`. The cheapest hash suffices for a hard-coded password.

@@ -7,6 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use madsim::time::{sleep, timeout};
 use norn_client::{Client, Error, ResumedWatch};
+use norn_harness::failure::Failure;
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated as world;
 
@@ -14,9 +17,6 @@ use super::channel::{CallError, Channel, Style, decode};
 use super::state::{State, state};
 use super::{library, proxy};
 use crate::driver::watcher::{self, Reaction, Watcher};
-use crate::event_log::history::Failure;
-use crate::event_log::record::EventKind;
-use crate::rng::Rng;
 use crate::run_plan::profile::Profile;
 use crate::workload;
 

@@ -13,18 +13,17 @@ mod survivors;
 #[allow(dead_code)]
 #[path = "../../src/node/tests/it/world.rs"]
 mod test_cluster;
+mod tokens;
+mod tracing;
 mod transactions;
 mod transfers;
 mod watch_clients;
 mod watchers;
 mod writes;
 
-use crate::event_log::history::Failure;
-use crate::machine::panics;
-use crate::rng::{Rng, mix};
+use norn_harness::rng::{Rng, mix};
+use norn_harness::small_runs::{SmallRuns, Steps};
 
-/// Steps before a failure that its report shows.
-const REPORTED_STEPS: usize = 40;
 /// Of 256 knobs, so many are tiny. A case is too short to reach most production values.
 const TINY_KNOBS: [u8; 4] = [64, 128, 192, 255];
 
@@ -33,10 +32,10 @@ struct Subsystem {
     invariant: &'static str,
     cases_per_seed: u64,
     /// Runs one case, and panics if it violates the invariant.
-    run: fn(Rng, &mut Steps),
+    run: fn(Rng, &Steps),
 }
 
-const SUBSYSTEMS: [Subsystem; 8] = [
+const SUBSYSTEMS: [Subsystem; 9] = [
     Subsystem {
         name: "histories",
         invariant: "Responses, events and stores agree with one order of the transactions.",
@@ -85,33 +84,16 @@ const SUBSYSTEMS: [Subsystem; 8] = [
         cases_per_seed: 24,
         run: survivors::run,
     },
+    Subsystem {
+        name: "tokens",
+        invariant: "A token lasts for its TTL after each use, also on an open stream, and no longer.",
+        cases_per_seed: 1,
+        run: tokens::run,
+    },
 ];
 
-/// What a case has done and observed, for its report and for the trace's hash.
-#[derive(Default)]
-struct Steps(Vec<(&'static str, u64)>);
-
-impl Steps {
-    fn record(&mut self, name: &'static str, detail: u64) {
-        self.0.push((name, detail));
-    }
-
-    fn hash(&self) -> u64 {
-        self.0.iter().fold(0, |hash, (name, detail)| mix(hash ^ name.len() as u64) ^ detail)
-    }
-
-    fn describe_last(&self) -> String {
-        let last = &self.0[self.0.len().saturating_sub(REPORTED_STEPS)..];
-        let texts: Vec<_> = last.iter().map(|(name, detail)| format!("{name} {detail}")).collect();
-
-        texts.join("\n")
-    }
-}
-
-/// Runs the cases of a seed. Returns a hash of what they did.
-pub(crate) fn run_all(seed: u64, has_knobs: bool) -> Result<u64, Failure> {
-    let mut hash = 0;
-
+/// Runs the cases of a seed.
+pub(crate) fn run_all(seed: u64, has_knobs: bool, runs: &mut SmallRuns) {
     for Subsystem { name, invariant, cases_per_seed, run } in SUBSYSTEMS {
         // A change to one subsystem leaves the cases of the others as they are.
         let mut rng = Rng::new(name.bytes().fold(seed, |seed, byte| mix(seed ^ u64::from(byte))));
@@ -119,19 +101,14 @@ pub(crate) fn run_all(seed: u64, has_knobs: bool) -> Result<u64, Failure> {
         for number in 0..cases_per_seed {
             // Each case has its own knobs, so that a few seeds try many combinations.
             let tiny_knobs = if has_knobs { *rng.pick(&TINY_KNOBS) } else { 0 };
-            let _knobs = norn_knobs::randomize(rng.next(), tiny_knobs);
+            let knob_seed = rng.next();
+            let rng = rng.fork(number);
 
-            let mut steps = Steps::default();
-            panics::catch(|| run(rng.fork(number), &mut steps)).map_err(|problem| {
-                let last = steps.describe_last();
-                Failure::new(
-                    invariant,
-                    format!("{problem}\nin case {number} of {name}, after:\n{last}"),
-                )
-            })?;
-
-            hash = mix(hash ^ steps.hash());
+            runs.run(name, invariant, |steps| {
+                let _knobs = norn_knobs::randomize(knob_seed, tiny_knobs);
+                run(rng.clone(), steps);
+                Ok(())
+            });
         }
     }
-    Ok(hash)
 }

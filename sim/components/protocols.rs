@@ -23,7 +23,7 @@ macro_rules! require_eq {
             (actual, expected) if actual == expected => {}
             (actual, expected) => {
                 let place = format!("{}:{}: {}", file!(), line!(), stringify!($actual));
-                let difference = $crate::event_log::difference::first_difference(actual, expected);
+                let difference = norn_harness::difference::first_difference(actual, expected);
                 return Err(format!("{place}: {difference}"));
             }
         }
@@ -35,9 +35,9 @@ mod grpc_messages;
 mod http2;
 mod json;
 
-use crate::event_log::history::Failure;
-use crate::event_log::trace::Trace;
-use crate::rng::Rng;
+use norn_harness::failure::Failure;
+use norn_harness::rng::Rng;
+use norn_harness::trace::Trace;
 
 /// The error describes how the component differs from its model.
 pub(crate) type Check<T = ()> = Result<T, String>;

@@ -10,6 +10,11 @@ mod replica;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::network::Network;
+use norn_harness::record::{NodeStatus, describe_message};
+use norn_harness::rng::Rng;
+use norn_harness::small_runs::{SmallRuns, Steps};
 use norn_raft::{
     ConfChangeKind, ConfChangeSingle, ConfChangeTransition, ConfChangeV2, Config, Index, Message,
     NodeId, RawNode, Term,
@@ -18,10 +23,6 @@ use norn_raft::{
 use self::replica::Replica;
 use crate::checkers::invariants::disks::DurableStateCheck;
 use crate::checkers::monitors::raft::{Moment, RaftMonitors};
-use crate::event_log::history::{CheckResult, Failure};
-use crate::machine::network::Network;
-use crate::machine::panics;
-use crate::rng::{Rng, mix};
 use crate::workload::weighted_index;
 
 /// Together they take about a fifth of a seed's CPU time.
@@ -35,8 +36,6 @@ const STEPS_FROM_DIVERGED_LOGS: usize = 60;
 const RECOVERY_TICKS: usize = 1_000;
 /// Steps for a healed group to fall silent between two ticks.
 const SETTLING_STEPS: usize = 10_000;
-/// Steps before a failure that its report shows.
-const REPORTED_STEPS: usize = 25;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -82,25 +81,43 @@ const WEIGHTS: [(Step, u64); 17] = [
     (Step::Report, 2),
 ];
 
-/// Runs the groups of a seed. Returns a hash of what they did.
-pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
+impl Step {
+    /// The name in a report. `None` for a step that the messages show.
+    fn name(self) -> Option<&'static str> {
+        Some(match self {
+            Step::Deliver | Step::Reorder => return None,
+            Step::Lose => "lose a message",
+            Step::Duplicate => "duplicate a message",
+            Step::Write => "complete a write",
+            Step::Apply => "apply committed entries",
+            Step::Tick => "tick",
+            Step::TimeOut => "tick until the election timeout",
+            Step::Propose => "propose",
+            Step::Read => "request a read index",
+            Step::Compact => "compact the log",
+            Step::Crash => "restart",
+            Step::Partition => "partition",
+            Step::Heal => "heal",
+            Step::Transfer => "transfer the leadership",
+            Step::ChangeMembership => "propose a membership change",
+            Step::Report => "report on a peer",
+        })
+    }
+}
+
+/// Runs the groups of a seed.
+pub(crate) fn run_all(seed: u64, runs: &mut SmallRuns) {
     let mut rng = Rng::new(seed ^ 0x5261_6674);
-    let mut hash = 0;
+
     for number in 0..RUNS_PER_SEED {
         let has_diverged = number >= RUNS_FROM_EMPTY_LOGS;
-        let steps = if has_diverged { STEPS_FROM_DIVERGED_LOGS } else { STEPS };
+        let count = if has_diverged { STEPS_FROM_DIVERGED_LOGS } else { STEPS };
 
-        let mut group = Group::new(rng.fork(number), has_diverged);
-        let result = panics::catch(|| group.run(steps))
-            .unwrap_or_else(|message| Err(Failure::new("A node never panics.", message)));
-        if let Err(failure) = result {
-            let last = &group.steps[group.steps.len().saturating_sub(REPORTED_STEPS)..];
-            let detail = format!("{}\nin Raft-only run {number}, after {last:?}", failure.detail);
-            return Err(Failure { detail, ..failure });
-        }
-        hash = mix(hash ^ group.hash);
+        let rng = rng.fork(number);
+        runs.run("Raft", "A node never panics.", |steps| {
+            Group::new(rng.clone(), has_diverged, steps.clone()).run(count)
+        });
     }
-    Ok(hash)
 }
 
 struct Group {
@@ -117,13 +134,13 @@ struct Group {
     digests: BTreeMap<Index, u64>,
     /// When each read arrived, and at which replica, until that restarts.
     reads: BTreeMap<(usize, Bytes), Moment>,
-    /// With the number of the replica.
-    steps: Vec<(Step, usize)>,
-    hash: u64,
+    steps: Steps,
+    /// What causes the next turn, unless a message does.
+    cause: Step,
 }
 
 impl Group {
-    fn new(mut rng: Rng, has_diverged: bool) -> Group {
+    fn new(mut rng: Rng, has_diverged: bool, steps: Steps) -> Group {
         let config = Config {
             election_ticks: rng.between(5, 6) as u32,
             check_quorum: rng.chance_permille(500),
@@ -155,8 +172,8 @@ impl Group {
             disks: DurableStateCheck::default(),
             digests: BTreeMap::new(),
             reads: BTreeMap::new(),
-            steps: Vec::new(),
-            hash: 0,
+            steps,
+            cause: Step::Crash,
         }
     }
 
@@ -169,11 +186,16 @@ impl Group {
         // The first replica may know of commits that rest on the disks of the others.
         self.disks.misses_some = true;
         for at in 0..self.replicas.len() {
+            self.steps.start(at);
             self.turn(at, |_| {})?;
         }
         self.disks.misses_some = false;
 
         for _ in 0..steps {
+            if !self.steps.keeps_next(self.rng.state()) {
+                continue;
+            }
+
             let mut step = WEIGHTS[weighted_index(&mut self.rng, &weights)].0;
             // A silent group waits for nothing but its timers.
             if self.network.is_empty() && matches!(step, Step::Deliver) {
@@ -221,7 +243,11 @@ impl Group {
         let any = self.rng.below(count as u64) as usize;
         let peer = NodeId(self.rng.between(1, count as u64));
         let at = self.choose_replica(step, any);
-        self.steps.push((step, at + 1));
+
+        self.cause = step;
+        if let Some(name) = step.name() {
+            self.steps.record(name, at as u64 + 1);
+        }
 
         let draw = self.rng.next();
         let position = draw as usize % self.network.len().max(1);
@@ -272,6 +298,8 @@ impl Group {
             if self.raft(at).role() != role || self.raft(at).term() != term {
                 break;
             }
+
+            self.cause = Step::Tick;
             self.turn(at, Replica::tick)?;
         }
         Ok(())
@@ -301,17 +329,21 @@ impl Group {
         let at = message.to.0 as usize - 1;
         self.replicas[at].1.traffic.received.push(message.clone());
 
-        let mut result = Ok(());
-        self.turn(at, |replica| result = replica.raft.step(message))?;
-        match result {
+        self.steps.arrive(at, &message);
+
+        self.checked_turn(at, |replica| match replica.raft.step(message) {
             Err(error @ norn_raft::StepError::SafetyViolation(_)) => {
                 Err(Failure::new("A member never loses a committed entry.", error.to_string()))
             }
             _ => Ok(()),
-        }
+        })
     }
 
     fn crash(&mut self, at: usize, seed: u64) -> CheckResult {
+        self.cause = Step::Crash;
+        self.steps.crash(at);
+        self.steps.start(at);
+
         let (replica, monitors) = &mut self.replicas[at];
         if let Err(error) = replica.crash(seed) {
             return Err(Failure::new("A member restarts after every crash.", error.to_string()));
@@ -325,14 +357,36 @@ impl Group {
 
     /// Lets a replica act, and checks the result.
     fn turn(&mut self, at: usize, act: impl FnOnce(&mut Replica)) -> CheckResult {
+        self.checked_turn(at, |replica| {
+            act(replica);
+            Ok(())
+        })
+    }
+
+    /// Like [`Group::turn`], for an action that can violate an invariant by itself.
+    fn checked_turn(
+        &mut self,
+        at: usize,
+        act: impl FnOnce(&mut Replica) -> CheckResult,
+    ) -> CheckResult {
         let (replica, monitors) = &mut self.replicas[at];
-        act(replica);
+        let input = || match monitors.traffic.received.last() {
+            Some(message) => format!("{}; {}", describe_message(message), replica.describe_log()),
+            None => {
+                format!("{}; {}", self.cause.name().unwrap_or_default(), replica.describe_log())
+            }
+        };
+        self.steps.begin_turn(at, std::iter::once_with(input));
+
+        act(replica)?;
         let output = replica.take_output();
         let raft = &replica.raft;
 
         for message in &output.sent {
             let summary = message.index.0 ^ message.term.0 << 32 ^ (message.kind as u64) << 56;
-            self.hash = mix(self.hash ^ summary);
+            self.steps.fold(summary);
+            self.steps.send(at, message.to.0 as usize - 1, message);
+
             if !self.cut.contains(&(at, message.to.0 as usize - 1)) {
                 self.network.push_back(message.clone());
             }
@@ -360,9 +414,13 @@ impl Group {
             }
         }
 
+        self.steps.end_turn(at, || NodeStatus::of_raft(raft));
+
         if self.is_fast[at] && replica.is_writing() {
+            self.cause = Step::Write;
             self.turn(at, Replica::complete_write)
         } else if self.is_fast[at] && replica.can_apply() {
+            self.cause = Step::Apply;
             self.turn(at, Replica::apply)
         } else {
             Ok(())
@@ -373,6 +431,7 @@ impl Group {
     fn recover(&mut self) -> CheckResult {
         let count = self.replicas.len();
         let goal = self.committed.next();
+        self.steps.record("end all faults, and commit entry", goal.0);
         self.cut.clear();
         self.is_fast.fill(true);
 
@@ -383,11 +442,14 @@ impl Group {
                 if raft.is_leader() && !raft.membership().voters.contains(raft.id()) {
                     self.crash(at, 0)?;
                 }
+
+                self.cause = Step::Tick;
                 self.turn(at, Replica::tick)?;
             }
 
             let leader = self.leader();
             if let Some(leader) = leader {
+                self.cause = Step::Propose;
                 self.turn(leader, |replica| {
                     // A transport reports every lost snapshot in the end.
                     for id in 1..=count as u64 {

@@ -12,15 +12,14 @@ mod workload;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use norn_harness::rng::mix;
+use norn_harness::small_runs::{SmallRuns, Steps};
 use norn_storage::revlog::{GcProgress, RevLogError, RevisionLog};
 use norn_storage::scrub::ScrubTarget;
 use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 
 use self::support::{Rng, execute_ops};
 use self::workload::{Workload, fresh_disk, open, scan, tables};
-use crate::event_log::history::Failure;
-use crate::machine::panics;
-use crate::rng::mix;
 
 /// A run takes about a hundredth of the time of a cluster.
 const RUNS: u64 = 4;
@@ -29,46 +28,42 @@ const RECORD_HEADER_BYTES: usize = 24;
 
 type Revision = (i64, i64);
 
-/// Runs the stores of a seed. Returns a hash of what they did.
-pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
-    let mut hash = 0;
+const INVARIANT: &str = "The store returns what was written, or names the damaged file.";
+
+/// Runs the stores of a seed.
+pub(crate) fn run_all(seed: u64, runs: &mut SmallRuns) {
     for nth in 0..RUNS {
-        hash = mix(hash ^ run(mix(seed) ^ nth)?);
+        runs.run("the revision log", INVARIANT, |steps| {
+            run(mix(seed) ^ nth, steps);
+            Ok(())
+        });
     }
-    Ok(hash)
 }
 
-fn run(seed: u64) -> Result<u64, Failure> {
-    let mut hash = 0;
-    let mut steps = Vec::new();
+fn run(seed: u64, steps: &Steps) {
+    let mut store = Workload::new(fresh_disk(), Rng(mix(seed))).expect("an empty disk");
+    store.acknowledges_late = store.rng.below(4) > 0;
+    steps.start(0);
 
-    let result = panics::catch(|| {
-        let mut store = Workload::new(fresh_disk(), Rng(mix(seed))).expect("an empty disk");
-        store.acknowledges_late = store.rng.below(4) > 0;
-
-        for _ in 0..STEPS {
-            let (name, step): (_, fn(&mut Workload)) = match store.rng.below(20) {
-                0 => ("restart", restart),
-                1 => ("damaged record", damage_record),
-                2 => ("damaged file", damage_file),
-                3 => ("pinned scan", scan_pinned),
-                _ => ("write", |store| store.step().expect("the disk is intact")),
-            };
-
-            steps.push(name);
-            step(&mut store);
-            hash = mix(hash ^ store.disk.ops() ^ store.rng.0);
+    for _ in 0..STEPS {
+        if !steps.keeps_next(&mut store.rng.0) {
+            continue;
         }
 
-        store.assert_matches_model();
-    });
+        let (name, step): (_, fn(&mut Workload)) = match store.rng.below(20) {
+            0 => ("restart after entry", restart),
+            1 => ("damage a record of a copy after entry", damage_record),
+            2 => ("damage a file of a copy after entry", damage_file),
+            3 => ("scan pinned revisions after entry", scan_pinned),
+            _ => ("write after entry", |store| store.step().expect("the disk is intact")),
+        };
 
-    let Err(problem) = result else { return Ok(hash) };
+        steps.record(name, store.model.applied);
+        step(&mut store);
+        steps.fold(store.disk.ops() ^ store.rng.0);
+    }
 
-    let repeats = steps.chunk_by(|one, next| one == next);
-    let summary: Vec<_> = repeats.map(|same| format!("{} x {}", same.len(), same[0])).collect();
-    let detail = format!("{problem}\nin the store-only run, after {}", summary.join(", "));
-    Err(Failure::new("The store returns what was written, or names the damaged file.", detail))
+    store.assert_matches_model();
 }
 
 fn restart(store: &mut Workload) {

@@ -12,6 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::time::{sleep, timeout};
+use norn_harness::failure::CheckResult;
+use norn_harness::rng::Rng;
+use norn_harness::trace::Trace;
 use norn_node::Method;
 use norn_server::log::Log;
 use norn_server::platform::runtime::net::address;
@@ -24,9 +27,6 @@ use crate::cluster_tier::channel::{CLIENT_PORT, CallError, Channel, Rpc};
 use crate::cluster_tier::standalone::{self, Observations, SeededEnvironment};
 use crate::cluster_tier::state::add_exact_machine;
 use crate::components::protocols::{Check, run_episode};
-use crate::event_log::history::CheckResult;
-use crate::event_log::trace::Trace;
-use crate::rng::Rng;
 use crate::run_plan::options::Options;
 
 /// The machines. Only the proxy's episodes have more members than the first, and a twin, which is a

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_files::{DataDirPaths, LayeredDisk};
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::panics;
+use norn_harness::rng::Rng;
 use norn_node::{Config, Node, Start, Time};
 use norn_storage::MemDisk;
 use norn_utl::bbolt::Database;
@@ -19,9 +22,7 @@ use crate::checkers::invariants::state;
 use crate::checkers::model::Model;
 use crate::checkers::responses::{check_forked_database, keys_of_database};
 use crate::core_tier::world::World;
-use crate::event_log::history::{CheckResult, Failure};
-use crate::machine::{damage, panics};
-use crate::rng::Rng;
+use crate::machine::damage;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 

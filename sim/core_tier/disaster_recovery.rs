@@ -3,6 +3,10 @@
 //! manual says.
 
 use bytes::Bytes;
+use norn_harness::disk::SimDisk;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::panics;
+use norn_harness::rng::Rng;
 use norn_node::{CallId, Config, Credentials, Error, Host, Method, Node, NodeInput};
 use norn_proto::etcdserverpb as pb;
 
@@ -10,10 +14,6 @@ use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::invariants::state;
 use crate::core_tier::member::{Member, TurnOutputs};
-use crate::event_log::history::{CheckResult, Failure};
-use crate::machine::disk::SimDisk;
-use crate::machine::panics;
-use crate::rng::Rng;
 
 /// Timeout of each step, in milliseconds. A single member's election takes less.
 const STEP_TIMEOUT_MS: u64 = 60_000;
@@ -58,7 +58,7 @@ pub(crate) fn run_isolated(
     disk: SimDisk,
 ) -> CheckResult {
     let config = Config { snapshot_count: 1, checkpoint_interval_ms: 0, ..member.config.clone() };
-    let mut isolated = Survivor::start(machine, disk, config, member.clock.time_at(now_us).ms)?;
+    let mut isolated = Survivor::start(machine, disk, config, member.clock.ms_at(now_us))?;
 
     let until_ms = isolated.now_ms + 3 * member.config.tick_ms;
     isolated.run_until("time", vec![], |node, _| (node.now().ms >= until_ms).then_some(()))
@@ -73,7 +73,7 @@ pub(crate) fn force_new_cluster(
     disk: SimDisk,
     raft: &RaftCheck,
 ) -> CheckResult {
-    let now_ms = member.clock.time_at(now_us).ms;
+    let now_ms = member.clock.ms_at(now_us);
 
     let copy = SimDisk::wrapping(disk.inner.snapshot_image());
     let mut before = Survivor::start(machine, copy, member.config.clone(), now_ms)?;

@@ -1,16 +1,18 @@
 //! A simulated member: its disk, its clock, and, while it runs, its node.
 
 use bytes::Bytes;
+use norn_harness::clock::Clock;
+use norn_harness::disk::SimDisk;
+use norn_harness::record::describe_message;
 use norn_node::{
     CallId, Config, Error, ExportPart, Host, HostEvent, LargeRange, NodeEvent, NodeInput, Ports,
-    StreamId, Time, WatchOutput,
+    StreamId, WatchOutput,
 };
 use norn_raft::Message;
 use norn_storage::FileName;
 
 use crate::checkers::monitors::node::MemberMonitors;
 use crate::machine::CrashPoint;
-use crate::machine::disk::SimDisk;
 
 pub(crate) struct Member {
     /// Id in the cluster. 0: not known yet.
@@ -74,26 +76,6 @@ impl Member {
     }
 }
 
-/// A clock with an offset and a rate of its own.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock {
-    pub(crate) offset_ms: u64,
-    pub(crate) ppm: i64,
-}
-
-impl Clock {
-    pub(crate) fn time_at(self, now_us: u64) -> Time {
-        let rate = (1_000_000 + self.ppm).cast_unsigned();
-        Time::from_ms(self.offset_ms + now_us * rate / 1_000_000_000)
-    }
-
-    /// Earliest simulated time, in microseconds, at which the clock shows `time`.
-    pub(crate) fn sim_time_of(self, time: Time) -> u64 {
-        let rate = (1_000_000 + self.ppm).cast_unsigned();
-        (time.ms.saturating_sub(self.offset_ms) * 1_000_000_000).div_ceil(rate)
-    }
-}
-
 /// Outputs of one turn.
 #[derive(Default)]
 pub(crate) struct TurnOutputs {
@@ -106,6 +88,16 @@ pub(crate) struct TurnOutputs {
 }
 
 impl TurnOutputs {
+    /// The messages and the responses, one on each line of a report.
+    pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
+        let replies = self
+            .replies
+            .iter()
+            .map(|(id, result)| format!("the response to call {}: {result:?}", id.0));
+
+        self.sent.iter().map(describe_message).chain(replies)
+    }
+
     /// Reads each large response at once, for a run that does not pace its clients.
     pub(crate) fn read_ranges(&mut self, node: &norn_node::Node<impl norn_node::Reader>) {
         for (call_id, mut range) in std::mem::take(&mut self.ranges) {

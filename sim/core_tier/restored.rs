@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_files::{DataDirPaths, LayeredDisk, LayeredReader};
+use norn_harness::disk::SimDisk;
+use norn_harness::failure::Failure;
 use norn_node::{
     CallId, Config, Credentials, Error, Host, Method, Node, NodeEvent, NodeInput, Start, Time,
 };
@@ -25,8 +27,6 @@ use crate::checkers::model::Model;
 use crate::checkers::responses::check_forked_database;
 use crate::core_tier::member::TurnOutputs;
 use crate::core_tier::world::World;
-use crate::event_log::history::Failure;
-use crate::machine::disk::SimDisk;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 

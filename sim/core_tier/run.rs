@@ -1,14 +1,17 @@
 //! A whole run: a fault phase, a recovery phase, and the final checks.
 
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::small_runs::{RecordedRun, SmallRuns};
+use norn_harness::tally::EventCounts;
+
 use crate::checkers::invariants::linearizable::SearchStats;
 use crate::checkers::verdict::{self, RunHistory};
 use crate::components;
 use crate::core_tier::world::{Counts, World};
-use crate::event_log::history::{CheckResult, Failure, Outcome};
-use crate::event_log::tally::EventCounts;
+use crate::event_log::history::Outcome;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
-use crate::run_plan::reductions::{CLUSTER, KNOBS};
+use crate::run_plan::reductions::KNOBS;
 
 /// Time in which a recovered cluster must respond to all calls, however much work it has.
 const RESPONSE_TIMEOUT_US: u64 = 300_000_000;
@@ -17,7 +20,7 @@ pub struct Report {
     pub options: Options,
     pub failure: Option<Failure>,
     pub trace_hash: u64,
-    pub records: Option<Vec<crate::event_log::record::TraceRecord>>,
+    pub records: Option<Vec<norn_harness::record::TraceRecord>>,
     pub(crate) tally: EventCounts,
     pub(crate) simulated_us: u64,
     pub ops: usize,
@@ -30,6 +33,8 @@ pub struct Report {
     /// Index from which on the log was not known, so that some checks had nothing to compare with.
     pub(crate) lost_at: Option<u64>,
     pub counts: Counts,
+    /// The small simulation that has failed, or that was asked for. The cluster has then not run.
+    pub(crate) small_run: Option<RecordedRun>,
 }
 
 /// Runs the simulation that the options describe. The same options always give the same report.
@@ -38,23 +43,8 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     let mut world = World::new(options, keeps_records);
     let mut effort = SearchStats::default();
 
-    if world.options.has_components() {
-        let seed = world.options.seed;
-        let has_knobs = !world.options.less.off.contains(&KNOBS);
-
-        for result in [
-            components::raft::run_all(seed),
-            components::revision_log::run_all(seed),
-            components::node::run_all(seed, has_knobs),
-        ] {
-            match result {
-                Ok(hash) => world.trace.fold(hash),
-                Err(failure) => world.fail(failure),
-            }
-        }
-    }
-
-    if !world.options.less.off.contains(&CLUSTER) {
+    let small_run = run_small_simulations(&mut world);
+    if world.options.has_cluster() && small_run.is_none() {
         run_cluster(&mut world, &mut effort);
     }
 
@@ -75,7 +65,29 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
         counts: world.counts,
         failure: world.failure,
         options: world.options,
+        small_run,
     }
+}
+
+fn run_small_simulations(world: &mut World) -> Option<RecordedRun> {
+    let Options { seed, less, .. } = &world.options;
+    if !world.options.has_components() {
+        return None;
+    }
+
+    let mut runs = SmallRuns::new(less.small_run, less.steps.as_deref());
+    components::raft::run_all(*seed, &mut runs);
+    components::revision_log::run_all(*seed, &mut runs);
+    components::node::run_all(*seed, !less.off.contains(&KNOBS), &mut runs);
+    assert!(
+        less.small_run.is_none() || runs.recorded.is_some(),
+        "no small simulation has this number"
+    );
+
+    world.trace.fold(runs.hash);
+    let mut recorded = runs.recorded?;
+    world.failure = recorded.failure.take();
+    Some(recorded)
 }
 
 fn run_cluster(world: &mut World, effort: &mut SearchStats) {

@@ -14,6 +14,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use norn_harness::failure::CheckResult;
+use norn_harness::rng::Rng;
 use norn_node::Error;
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
@@ -25,9 +27,7 @@ use super::MemberView;
 use crate::checkers::invariants::watch;
 use crate::checkers::model::Model;
 use crate::checkers::model::validation::{Consistency, consistency};
-use crate::event_log::history::CheckResult;
 use crate::event_log::watch_history::WatchHistory;
-use crate::rng::Rng;
 use crate::run_plan::options::Options;
 use crate::workload::rpc::Request;
 

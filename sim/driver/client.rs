@@ -1,10 +1,11 @@
 //! A client of the workloads. It decides what to send, where and when, and retries as etcd's Go
 //! client does. The tier carries its requests.
 
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
+use norn_harness::trace::Trace;
+
 use crate::event_log::history::{Op, OpRequest, Outcome};
-use crate::event_log::record::EventKind;
-use crate::event_log::trace::Trace;
-use crate::rng::Rng;
 use crate::run_plan::options::Options;
 use crate::workload;
 use crate::workload::retries::{self, AttemptError};

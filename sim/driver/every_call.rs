@@ -9,12 +9,12 @@ mod steps;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_node::Error;
 
 use super::calls::{CallGenerator, Caller};
 use super::outage::{FREE_SPACE_DELAY_US, converge};
 use super::{Cluster, MemberView};
-use crate::event_log::history::{CheckResult, Failure};
 use crate::run_plan::profile::Profile;
 use crate::workload::rpc::{METHODS, Request};
 

@@ -1,12 +1,13 @@
 //! Episodes on an idle cluster: the steps of one rule, and nothing else. No later fault and no
 //! client's traffic masks what they leave behind.
 
+use norn_harness::failure::{CheckResult, Failure};
+
 use norn_storage::{DiskRead as _, FileName, MemDisk};
 
 use super::outage::converge;
 use super::{Cluster, rules};
 use crate::checkers::monitors::node::FileHistory;
-use crate::event_log::history::{CheckResult, Failure};
 use crate::run_plan::rules::{Action, draw_episodes};
 
 /// Time for a lease of a rule to expire, and for a member to remove its files: the longest wait is

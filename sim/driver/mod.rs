@@ -15,6 +15,8 @@ pub(crate) mod rules;
 mod triggers;
 pub(crate) mod watcher;
 
+use norn_harness::disruption::Disruption;
+use norn_harness::record::EventKind;
 use norn_node::{Error, Node, Reader};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::ProgressState;
@@ -26,8 +28,6 @@ use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::{FileHistory, Overlaps};
 use crate::event_log::history::{OpRequest, Outcome};
-use crate::event_log::record::EventKind;
-use crate::run_plan::disruption::Disruption;
 use crate::run_plan::options::Options;
 use crate::workload::rpc::Request;
 

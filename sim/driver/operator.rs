@@ -2,6 +2,9 @@
 //! whose WAL is damaged. It waits for no response, because each outcome shows in the cluster's
 //! state.
 
+use norn_harness::fault::FaultKind;
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
 use norn_node::{Node, Reader};
 use norn_proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
@@ -9,9 +12,6 @@ use pb::downgrade_request::DowngradeAction;
 
 use super::Cluster;
 use crate::checkers::invariants::versions::{OLDER, is_newest};
-use crate::event_log::record::EventKind;
-use crate::rng::Rng;
-use crate::run_plan::fault::FaultKind;
 use crate::workload::rpc::Request;
 use crate::workload::weighted_index;
 

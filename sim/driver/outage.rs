@@ -10,15 +10,16 @@
 mod degradation;
 
 use bytes::Bytes;
+use norn_harness::disruption::Disruption;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::Rng;
 use norn_node::{Error, Limits};
 use norn_proto::etcdserverpb as pb;
 
 use super::calls::CallGenerator;
 use super::outage_clients::OutageClients;
 use super::{Cluster, MemberStatus, MemberView, rules};
-use crate::event_log::history::{CheckResult, Failure, OpRequest, Outcome};
-use crate::rng::Rng;
-use crate::run_plan::disruption::Disruption;
+use crate::event_log::history::{OpRequest, Outcome};
 use crate::run_plan::options::Options;
 use crate::run_plan::outage::{self, Outage};
 use crate::workload;

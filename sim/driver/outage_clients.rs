@@ -1,8 +1,9 @@
 //! The clients during outages. They run the workloads of the fault phase.
 
+use norn_harness::rng::Rng;
+
 use super::Cluster;
 use crate::event_log::history::{OpRequest, Outcome};
-use crate::rng::Rng;
 use crate::workload::Client;
 
 /// Clients of the healthy members.

@@ -3,6 +3,9 @@
 //! open, and a second interruption may meet the activity as it resumes.
 
 use bytes::Bytes;
+use norn_harness::disruption::Disruption;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::Rng;
 use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request as TxnOp;
 
@@ -11,9 +14,6 @@ use super::outage::converge;
 use super::{Cluster, operator, rules};
 use crate::checkers::model::Model;
 use crate::checkers::model::users::ROOT;
-use crate::event_log::history::{CheckResult, Failure};
-use crate::rng::Rng;
-use crate::run_plan::disruption::Disruption;
 use crate::run_plan::overlap::{Activity, Interruption, Overlap};
 use crate::workload;
 use crate::workload::rpc::Request;

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::record::EventKind;
+
 use super::Cluster;
 use crate::checkers::invariants::convergence::{self, ClusterStatus};
 use crate::checkers::invariants::{lease, versions};
-use crate::event_log::history::{CheckResult, Failure, OpRequest, Outcome};
-use crate::event_log::record::EventKind;
+use crate::event_log::history::{OpRequest, Outcome};
 use crate::workload;
 
 /// Time in which a healed cluster must serve through every member and have equal data on all.

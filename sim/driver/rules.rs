@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use norn_harness::rng::mix;
 use norn_node::{Node, Reader};
 use norn_proto::etcdserverpb as pb;
 
 use super::{Cluster, operator, triggers};
 use crate::event_log::history::OpRequest;
-use crate::rng::mix;
 use crate::run_plan::rules::{Action, Rule, Step, Target, Trigger};
 use crate::workload;
 use crate::workload::rpc::Request;

@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use norn_harness::failure::Failure;
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
+use norn_harness::trace::Trace;
 use norn_proto::etcdserverpb as pb;
 
 use crate::checkers::model::Model;
-use crate::event_log::history::Failure;
-use crate::event_log::record::EventKind;
-use crate::event_log::trace::Trace;
 use crate::event_log::watch_history::{WatchHistory, header_revision};
-use crate::rng::Rng;
 use crate::run_plan::options::{MANY_WATCHERS, Options};
 use crate::workload::{self, WatchOptions};
 

@@ -1,9 +1,8 @@
 //! The history of a run: client operations, their responses, and the times of both.
 
 use bytes::Bytes;
+use norn_harness::record::CallOutcome;
 use norn_proto::{etcdserverpb as pb, mvccpb};
-
-use crate::event_log::record::CallOutcome;
 
 #[derive(Clone, Debug)]
 pub(crate) enum OpRequest {
@@ -191,28 +190,7 @@ impl Op {
     }
 }
 
-/// An invariant violation, with the history that shows it.
-#[derive(Clone, Debug)]
-pub struct Failure {
-    /// The invariant, as one sentence.
-    pub invariant: &'static str,
-    /// The smallest part of the history that shows it.
-    pub detail: String,
-    /// The calls that show it, as (client, call time), for highlighting on the HTML page.
-    pub calls: Vec<(usize, u64)>,
-    /// The watch that shows it: member, first revision, and the revision of the response.
-    pub watch: Option<(usize, i64, i64)>,
+/// The calls of these operations, as a [`Failure`](norn_harness::failure::Failure) names them.
+pub(crate) fn calls_of(ops: &[&Op]) -> Vec<(usize, u64)> {
+    ops.iter().map(|op| (op.client, op.called.0)).collect()
 }
-
-impl Failure {
-    pub fn new(invariant: &'static str, detail: impl Into<String>) -> Failure {
-        Failure { invariant, detail: detail.into(), calls: Vec::new(), watch: None }
-    }
-
-    pub(crate) fn with_ops(mut self, ops: &[&Op]) -> Failure {
-        self.calls = ops.iter().map(|op| (op.client, op.called.0)).collect();
-        self
-    }
-}
-
-pub(crate) type CheckResult = Result<(), Failure>;

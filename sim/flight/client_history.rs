@@ -4,6 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use norn_harness::failure::CheckResult;
+use norn_harness::record::{CallOutcome, EventKind};
+use norn_harness::trace::Trace;
 use norn_node::{CallId, Credentials, Error, Method, NodeInput, StreamId};
 use norn_proto::etcdserverpb as pb;
 use pb::watch_create_request::FilterType;
@@ -12,9 +15,7 @@ use prost::Message;
 
 use crate::checkers::invariants::{revision, watch};
 use crate::checkers::model::Model;
-use crate::event_log::history::{CheckResult, Op, OpRequest, Outcome};
-use crate::event_log::record::{CallOutcome, EventKind};
-use crate::event_log::trace::Trace;
+use crate::event_log::history::{Op, OpRequest, Outcome};
 use crate::event_log::watch_history::WatchHistory;
 use crate::workload;
 

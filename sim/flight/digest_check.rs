@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use norn_flight::NodeStatus;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_raft::Role;
-
-use crate::event_log::history::{CheckResult, Failure};
 
 #[derive(Default)]
 pub(super) struct DigestCheck {

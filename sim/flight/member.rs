@@ -12,6 +12,7 @@ use norn_flight::{
     NodeStatus, RecordedEvents, RecordedRun, RecordedTurn, RecordingPart, RunEvent, TurnObserver,
     TurnOutcome, WAL_PREFIX_BYTES, open_runs,
 };
+use norn_harness::panics;
 use norn_node::{
     CallId, Config, Error, Host, HostEvent, LargeRange, Node, NodeEvent, NodeInput, Ports,
     ReaderGuards, Start, StreamId, WatchAssembler, WatchPart,
@@ -21,7 +22,6 @@ use norn_storage::{Disk as _, DiskError, DiskOp, DiskRead as _, FileName};
 use tempfile::TempDir;
 
 use super::disk::RecordedDisk;
-use crate::machine::panics;
 
 /// Chunk size for copying received snapshots to the replayed disk.
 const CHUNK_BYTES: usize = 1 << 20;

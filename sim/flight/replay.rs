@@ -5,6 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
 use norn_flight::{RecordedTurn, TurnOutcome};
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::record::{EventKind, NodeStatus, TraceRecord};
+use norn_harness::recording::{RecordedFailure, Recording, Setup};
+use norn_harness::report::collapse_padding;
+use norn_harness::trace::Trace;
 use norn_node::{NodeEvent, NodeInput};
 use norn_raft::{Message, NodeId};
 
@@ -13,11 +18,7 @@ use super::digest_check::DigestCheck;
 use super::member::{RecordedMember, ReplayStep};
 use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::raft::RaftCheck;
-use crate::event_log::history::{CheckResult, Failure};
-use crate::event_log::record::{EventKind, NodeStatus, TraceRecord};
-use crate::event_log::recording::{RecordedFailure, Recording};
-use crate::event_log::report::collapse_padding;
-use crate::event_log::trace::Trace;
+use crate::event_log::of_node::status_of;
 
 /// Largest difference between the clocks of two machines. By that much, a message may seem to
 /// arrive before it was sent.
@@ -376,7 +377,7 @@ impl Replay {
     ) {
         let member = &self.members[node];
         let Some(host) = member.node() else { return };
-        let now = NodeStatus::from_node(host);
+        let now = status_of(host);
 
         self.differences.push(Divergence {
             node,
@@ -420,7 +421,7 @@ impl Replay {
         }
 
         let Some(host) = self.members[node].node() else { return };
-        self.trace.record_status(now.0, node, NodeStatus::from_node(host));
+        self.trace.record_status(now.0, node, status_of(host));
         let verdict = self.raft.observe(host);
         self.record_verdict(verdict);
 
@@ -573,16 +574,14 @@ impl Replay {
         });
 
         let nodes = self.members.len();
-        let recording = Recording {
+        let setup = Setup {
             nodes,
             machines: nodes,
             clients: self.history.clients(),
             watchers: self.history.watchers(),
             options: format!("{:#?}", self.summaries),
-            hash: self.trace.hash,
-            failure,
-            records,
         };
+        let recording = Recording { setup, hash: self.trace.hash, failure, records };
 
         Summary {
             members: self.summaries,

@@ -3,13 +3,13 @@
 //! The last writes of the WAL are spared: corruption there is indistinguishable from a write torn
 //! by a power loss, and `docs/internals/data-safety.md` lists it as undetectable.
 
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::Rng;
 use norn_node::{Config, Node, Time};
 use norn_storage::wal::{RecordKind, Wal};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk, identity};
 
-use crate::event_log::history::{CheckResult, Failure};
-use crate::machine::disk::sealed_files;
-use crate::rng::Rng;
+use crate::machine::member_files::sealed_files;
 
 const WAL: &str = "member/wal";
 const STORE: &str = "member/rev";

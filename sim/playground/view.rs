@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::Playground;
 use crate::event_log::history::Outcome;
-use crate::event_log::record::NodeStatus;
+use crate::event_log::of_node::status_of;
 
 /// Number of entries shown of each log.
 const ENTRIES_SHOWN: u64 = 14;
@@ -105,7 +105,7 @@ impl Playground {
             return MemberState::Paused;
         }
 
-        match NodeStatus::from_node(host.node()).role() {
+        match status_of(host.node()).role() {
             Role::Follower => MemberState::Follower,
             Role::PreCandidate => MemberState::PreCandidate,
             Role::Candidate => MemberState::Candidate,
@@ -122,7 +122,7 @@ impl Playground {
         };
 
         let node = host.node();
-        let status = NodeStatus::from_node(node);
+        let status = status_of(node);
         MemberView {
             state,
             is_disk_full,

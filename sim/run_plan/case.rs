@@ -1,5 +1,6 @@
 //! A case: a run identified by its tier, profile and seed, with an optional mutant and reductions.
 
+use crate::run_plan::choices::Choices;
 use crate::run_plan::options::{BUGS, HarnessMutant, Options};
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::Reductions;
@@ -32,6 +33,7 @@ pub struct Case {
     pub bug: Option<HarnessMutant>,
     /// The name of a mutant in the server.
     pub mutant: Option<String>,
+    pub choices: Choices,
     pub less: Reductions,
 }
 
@@ -47,7 +49,7 @@ pub(crate) fn parse_profile(name: &str) -> Option<Profile> {
     })
 }
 
-fn profile_name(profile: Profile) -> &'static str {
+pub(crate) fn profile_name(profile: Profile) -> &'static str {
     match profile {
         Profile::Swarm => "swarm",
         Profile::Calm => "calm",
@@ -60,13 +62,34 @@ fn profile_name(profile: Profile) -> &'static str {
 
 impl Case {
     pub fn options(&self) -> Options {
-        let mut options = Options::draw(self.seed, self.profile, self.bug);
+        let mut options = Options::draw_with(self.seed, self.profile, self.bug, &self.choices);
         self.less.apply(&mut options);
+        options.less.off.extend(self.choices.omitted_parts());
 
         if self.tier == Tier::Cluster {
             options.watchers = options.watchers.min(CLUSTER_WATCHERS_MAX);
         }
         options
+    }
+
+    /// Refuses flags that the run would not honour.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        self.choices.check(self.tier, self.profile)?;
+        if self.less == Reductions::default() {
+            return Ok(());
+        }
+
+        let options = self.options();
+        if self.less.small_run.is_some() && self.tier == Tier::Cluster {
+            return Err("--less run=N names a small simulation of the core tier".to_owned());
+        }
+        if !self.choices.is_empty() && !options.has_cluster() {
+            return Err(
+                "--members, --faults and --duration need the cluster that --less leaves out"
+                    .to_owned(),
+            );
+        }
+        self.less.check(&options.unreduced())
     }
 
     /// Applies one command-line flag with its value. Returns false if cases have no such flag.
@@ -103,10 +126,30 @@ impl Case {
                 self.bug = Some(*bug);
             }
             "--plant" => self.mutant = Some(value()?),
+            "--members" => self.choices.set_members(&value()?)?,
+            "--faults" => self.choices.set_faults(&value()?)?,
+            "--duration" => self.choices.set_duration(&value()?)?,
             "--less" => self.less = Reductions::parse(&value()?)?,
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    /// The reverse of [`Case::flags`].
+    ///
+    /// # Errors
+    /// This version does not understand the flags.
+    pub fn from_flags(flags: &[String]) -> Result<Case, String> {
+        let mut case = Case::default();
+        let mut flags = flags.iter();
+
+        while let Some(flag) = flags.next() {
+            let value = || flags.next().cloned().ok_or(format!("{flag} without a value"));
+            if !case.apply_flag(flag, value)? {
+                return Err(format!("unknown flag {flag}"));
+            }
+        }
+        Ok(case)
     }
 
     /// Flags that describe this case. Defaults are left out.
@@ -119,6 +162,9 @@ impl Case {
         }
         if self.tier != Tier::Core {
             flag("--tier", self.tier.name());
+        }
+        for (name, value) in self.choices.flags() {
+            flag(name, &value);
         }
         if let Some(name) = self.bug_name() {
             flag("--bug", name);
@@ -197,16 +243,12 @@ mod tests {
             seed: 8,
             bug: None,
             mutant: Some("WatchSkips".to_owned()),
+            choices: Choices::default(),
             less: Reductions { ops: Some(3), ..Reductions::default() },
         };
         let line = "--seed 8 --profile storm --tier cluster --plant WatchSkips --less ops=3";
         assert_eq!(case.flags().join(" "), line);
-        let mut read = Case::default();
-        let flags = case.flags();
-        for pair in flags.chunks(2) {
-            assert_eq!(read.apply_flag(&pair[0], || Ok(pair[1].clone())), Ok(true));
-        }
-        assert_eq!(read, case);
+        assert_eq!(Case::from_flags(&case.flags()), Ok(case));
     }
 
     #[test]

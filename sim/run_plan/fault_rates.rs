@@ -1,6 +1,7 @@
 //! Rates of the faults that only the cluster tier has. They are drawn from their own RNG.
 
-use crate::rng::Rng;
+use norn_harness::rng::Rng;
+
 use crate::run_plan::draw_fault_rate;
 use crate::run_plan::profile::Profile;
 

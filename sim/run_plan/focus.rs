@@ -1,7 +1,6 @@
 //! The focus of a seed. Most seeds leave out everything but one part of the system, which makes
 //! them short, and that part's rare states frequent.
 
-use crate::rng::{Rng, mix};
 use crate::run_plan::options::{MANY_WATCHERS, Options};
 use crate::run_plan::overlap::{self, Activity, Interruption};
 use crate::run_plan::profile::Profile;
@@ -26,6 +25,7 @@ pub(crate) enum Focus {
 }
 
 use Focus::{Consensus, Everything, Leases, Membership, Overlap, Requests, Storage, Watches};
+use norn_harness::rng::{Rng, mix};
 
 /// A seed without an overlap picks one of these. `norn-sim coverage` prints the rare conditions
 /// that each reaches per CPU second. `Everything` reaches the fewest, but has found real bugs.
@@ -59,6 +59,7 @@ impl Companions {
 impl Options {
     pub(crate) fn focus(&self) -> Focus {
         match self.profile {
+            _ if !self.choices.is_empty() => Everything,
             Profile::Swarm | Profile::Storm if self.rng_for("overlap").below(2) == 0 => Overlap,
             Profile::Swarm | Profile::Storm => *self.rng_for("focus").pick(&FOCUSES),
             _ => Everything,
@@ -74,7 +75,11 @@ impl Options {
     /// A seed with an overlap ends as soon as that is checked.
     pub(crate) fn has_components(&self) -> bool {
         let off = &self.less.off;
-        !off.contains(&COMPONENTS) && (self.overlap().is_none() || off.contains(&CLUSTER))
+        !off.contains(&COMPONENTS) && (self.overlap().is_none() || !self.has_cluster())
+    }
+
+    pub(crate) fn has_cluster(&self) -> bool {
+        !self.less.off.contains(&CLUSTER) && self.less.small_run.is_none()
     }
 
     /// An RNG for one purpose, which is independent of all others.

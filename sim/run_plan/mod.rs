@@ -3,9 +3,8 @@
 
 pub mod action;
 pub mod case;
+pub(crate) mod choices;
 pub(crate) mod description;
-pub(crate) mod disruption;
-pub mod fault;
 pub(crate) mod fault_rates;
 pub(crate) mod focus;
 pub(crate) mod options;
@@ -17,8 +16,9 @@ pub mod reductions;
 pub(crate) mod rules;
 pub(crate) mod setting;
 
+use norn_harness::rng::Rng;
+
 use self::profile::Profile;
-use crate::rng::Rng;
 
 /// Draws the rate of one kind of fault from `low..=high`, or 0 if the run does not have that kind.
 /// A swarm run has it with a chance of `permille`. Every profile makes both draws, so that the

@@ -1,9 +1,13 @@
 //! What a seed determines: topology, sizes, workload and fault mix. Everything is drawn here, and
 //! can be printed.
 
+use norn_harness::fault::FaultPlan;
+use norn_harness::network::Links;
+use norn_harness::recording::Setup;
+use norn_harness::rng::{Rng, mix};
 use norn_node::{Limits, WatchLimits};
 
-use crate::rng::{Rng, mix};
+use crate::run_plan::choices::Choices;
 use crate::run_plan::draw_fault_rate;
 use crate::run_plan::fault_rates::FaultRates;
 use crate::run_plan::profile::Profile;
@@ -168,6 +172,8 @@ pub struct Options {
     /// Cluster tier only.
     pub hardships: FaultRates,
     pub setting: Deployment,
+    /// What the user has asked for. It is applied to the above.
+    pub choices: Choices,
     /// What this run omits of the above.
     pub less: Reductions,
 }
@@ -204,6 +210,30 @@ pub(crate) fn watch_limits(responses: usize, revisions: usize) -> WatchLimits {
 
 impl Options {
     pub fn draw(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Options {
+        Options::draw_with(seed, profile, bug, &Choices::default())
+    }
+
+    /// Draws what the user has not chosen.
+    pub(crate) fn draw_with(
+        seed: u64,
+        profile: Profile,
+        bug: Option<HarnessMutant>,
+        choices: &Choices,
+    ) -> Options {
+        let is_calmed = choices.has_faults() && !profile.is_fault_free();
+        let mut options =
+            Options::draw_all(seed, if is_calmed { Profile::Calm } else { profile }, bug);
+
+        options.profile = profile;
+        options.setting = Deployment::draw(profile, &mut Rng::new(seed ^ 0x0053_6574_7570));
+        options.choices = choices.clone();
+
+        options.narrow_to_focus();
+        choices.apply(&mut options);
+        options
+    }
+
+    fn draw_all(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Options {
         let mut options = Options::draw_base(seed, profile, bug);
         let has_faults = !profile.is_fault_free();
 
@@ -249,7 +279,6 @@ impl Options {
             options.saturate();
         }
 
-        options.narrow_to_focus();
         options
     }
 
@@ -364,7 +393,8 @@ impl Options {
             limits: Limits::default(),
 
             hardships: FaultRates::draw(profile, &mut Rng::new(seed ^ 0x4861_7264_7368)),
-            setting: Deployment::draw(profile, &mut Rng::new(seed ^ 0x0053_6574_7570)),
+            setting: Deployment::default(),
+            choices: Choices::default(),
             less: Reductions::default(),
         }
     }
@@ -636,6 +666,51 @@ impl Options {
         rates.iter().any(|permille| *permille > 0)
     }
 
+    pub(crate) fn fault_plan(&self) -> FaultPlan {
+        FaultPlan {
+            nodes: self.nodes,
+            safety_us: self.safety_us,
+            crash_every_us: self.crash_every_us,
+            blackout_every_us: self.blackout_every_us,
+            partition_every_us: self.partition_every_us,
+            pause_every_us: self.pause_every_us,
+            sync_failure_every_us: self.sync_failure_every_us,
+            transfer_every_us: self.transfer_every_us,
+            full_every_us: self.full_every_us,
+            rot_every_us: self.rot_every_us,
+            unreadable_every_us: self.unreadable_every_us,
+            stray_every_us: self.stray_every_us,
+            power_off_permille: self.power_off_permille,
+            crash_point_permille: self.crash_point_permille,
+            boot_crash_permille: self.boot_crash_permille,
+            has_upgrades: self.is_heterogeneous && self.profile != Profile::Calm,
+            has_permanent_faults: self.profile == Profile::Ruin,
+        }
+    }
+
+    pub(crate) fn links(&self) -> Links {
+        Links {
+            latency_us: self.latency_us,
+            loss_permille: self.loss_permille,
+            duplicate_permille: self.duplicate_permille,
+            tail_permille: self.tail_permille,
+            late_reply_permille: self.late_reply_permille,
+            election_us: self.election_us(),
+            duplicates_proposals: self.bug == Some(HarnessMutant::ProposalTwice),
+        }
+    }
+
+    /// What a recording says about the run.
+    pub(crate) fn setup(&self) -> Setup {
+        Setup {
+            nodes: self.nodes,
+            machines: self.machines(),
+            clients: self.clients,
+            watchers: self.watchers,
+            options: format!("{self:#?}"),
+        }
+    }
+
     /// The minimum election timeout, in microseconds.
     pub fn election_us(&self) -> u64 {
         self.tick_ms * 1000 * u64::from(self.election_ticks)
@@ -646,7 +721,7 @@ impl Options {
         if self.less == Reductions::default() {
             return self.clone();
         }
-        Options::draw(self.seed, self.profile, self.bug)
+        Options::draw_with(self.seed, self.profile, self.bug, &self.choices)
     }
 
     /// The command line that reproduces this run.

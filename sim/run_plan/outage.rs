@@ -1,7 +1,8 @@
 //! Outages: a minority of a recovered cluster is disrupted, for as long as the checks take.
 
-use crate::rng::Rng;
-use crate::run_plan::disruption::Disruption;
+use norn_harness::disruption::Disruption;
+use norn_harness::rng::Rng;
+
 use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;

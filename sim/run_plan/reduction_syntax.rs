@@ -43,6 +43,31 @@ pub(crate) const RATES: [(&str, DisableRate); 27] = [
 const LIST_MAX: usize = 10_000;
 
 impl Reductions {
+    /// Refuses a number that is no reduction of what the seed has drawn.
+    pub(crate) fn check(&self, drawn: &Options) -> Result<(), String> {
+        let numbers = [
+            ("nodes", self.nodes.map(|nodes| nodes as u64), drawn.nodes as u64),
+            ("keys", self.keys, drawn.keys),
+            ("us", self.safety_us, drawn.safety_us),
+        ];
+
+        for (name, wanted, most) in numbers {
+            if let Some(wanted) = wanted.filter(|wanted| !(1..=most).contains(wanted)) {
+                return Err(format!(
+                    "--less {name}={wanted}: seed {} allows 1 to {most}, because --less only \
+                     leaves out. To ask for a run, use --members and --duration",
+                    drawn.seed
+                ));
+            }
+        }
+
+        if self.steps.is_some() && self.small_run.is_none() {
+            return Err("--less steps=... needs run=N, the number of a small simulation".to_owned());
+        }
+        Ok(())
+    }
+
+    /// A saved case may be from a version that drew more, so each number is limited to the drawn one.
     pub fn apply(&self, options: &mut Options) {
         options.nodes = self.nodes.unwrap_or(options.nodes).clamp(1, options.nodes);
         options.keys = self.keys.unwrap_or(options.keys).clamp(1, options.keys);
@@ -97,6 +122,8 @@ impl Reductions {
                 "us" => less.safety_us = Some(number()?),
                 // `asks` is the earlier spelling, which saved cases have.
                 "requests" | "asks" => less.asks = Some(list()?),
+                "run" => less.small_run = Some(number()? as usize),
+                "steps" => less.steps = Some(list()?),
                 "faults" => less.faults = Some(list()?),
                 "clients" => less.clients = Some(list()?),
                 "watchers" => less.watchers = Some(list()?),
@@ -122,6 +149,7 @@ impl fmt::Display for Reductions {
             ("keys", self.keys),
             ("ops", self.ops.map(|ops| ops as u64)),
             ("us", self.safety_us),
+            ("run", self.small_run.map(|number| number as u64)),
         ];
         for (name, number) in numbers {
             if let Some(number) = number {
@@ -134,6 +162,7 @@ impl fmt::Display for Reductions {
             ("faults", &self.faults),
             ("clients", &self.clients),
             ("watchers", &self.watchers),
+            ("steps", &self.steps),
         ];
         for (name, list) in lists {
             if let Some(list) = list {

@@ -34,6 +34,9 @@ pub struct Reductions {
     pub faults: Option<Vec<usize>>,
     pub clients: Option<Vec<usize>>,
     pub watchers: Option<Vec<usize>>,
+    /// Core tier: the only small simulation that runs, without a cluster, and its kept steps.
+    pub small_run: Option<usize>,
+    pub steps: Option<Vec<usize>>,
     /// Rates that are set to zero, as names in `reduction_syntax::RATES`.
     pub off: Vec<&'static str>,
 }

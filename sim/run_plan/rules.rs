@@ -3,9 +3,10 @@
 //!
 //! Trigger, target, action and delay are drawn independently, so every combination can occur.
 
-use crate::rng::Rng;
-use crate::run_plan::disruption::Disruption;
-use crate::run_plan::fault::Direction;
+use norn_harness::disruption::Disruption;
+use norn_harness::fault::Direction;
+use norn_harness::rng::Rng;
+
 use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;

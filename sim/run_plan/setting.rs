@@ -1,6 +1,7 @@
 //! The deployment of the cluster tier: what operators choose, in addition to what both tiers draw.
 
-use crate::rng::Rng;
+use norn_harness::rng::Rng;
+
 use crate::run_plan::profile::Profile;
 
 #[derive(Clone, Debug, Default)]

@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use norn_files::{DataDirPaths, LayeredDisk};
+use norn_harness::disk::SimDisk;
 use norn_sim::flight::disk::RecordedDisk;
-use norn_sim::machine::disk::SimDisk;
 use norn_sim::run_plan::case::{Tier, parse_seed_file};
 use norn_sim::{BUGS, HarnessMutant, Options, Profile, Report, run};
 use norn_storage::{Disk, contract};

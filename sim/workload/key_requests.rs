@@ -2,12 +2,11 @@
 //! they fall on the boundaries where results change.
 
 use bytes::Bytes;
+use norn_harness::rng::Rng;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::mvccpb::KeyValue;
 use pb::compare::{CompareTarget, TargetUnion};
 use pb::request_op::Request;
-
-use crate::rng::Rng;
 
 /// These keys sort after those of all other workloads, which a range without an end thus spares.
 pub(crate) const PREFIX: &str = "~";

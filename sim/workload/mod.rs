@@ -14,12 +14,12 @@ pub(crate) mod rpc;
 pub(crate) mod wire;
 
 use bytes::Bytes;
+use norn_harness::rng::Rng;
 use norn_proto::etcdserverpb::request_op::Request;
 use norn_proto::mvccpb::KeyValue;
 
 use self::key_requests::{KeyRequests, Past};
 use crate::event_log::history::{OpRequest, OpResponse, Outcome};
-use crate::rng::Rng;
 use crate::run_plan::options::Options;
 pub(crate) use wire::{
     WatchOptions, decode_outcome, encode, put, txn, watch, watch_cancel, watch_progress,

@@ -2,10 +2,10 @@
 //! keys.
 
 use bytes::Bytes;
+use norn_harness::rng::mix;
 
 use super::{GeneratorContext, weighted_index};
 use crate::event_log::history::{OpRequest, OpResponse, Outcome};
-use crate::rng::mix;
 use crate::run_plan::options::Options;
 
 pub(super) struct RegisterWorkload {

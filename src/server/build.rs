@@ -1,4 +1,4 @@
-//! Records the commit for `nornd --version` and the `norn_build_info` metric.
+//! Records the commit for `nornd --version`, the `norn_build_info` metric and `norn-sim`'s reports.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ fn main() {
 
 fn checked_out_commit() -> Option<String> {
     // A source archive may be unpacked inside an unrelated repository.
-    if git(&["rev-parse", "--show-prefix"])? != "src/server/" {
+    if !["src/server/", "sim/"].contains(&git(&["rev-parse", "--show-prefix"])?.as_str()) {
         return None;
     }
     // The reflog changes with every commit and checkout. A missing path would rerun this always.

@@ -1,9 +1,9 @@
 //! Bounded memory: a member's queues stay within their limits, and it keeps nothing for clients
 //! that are gone.
 
-use norn_node::{Node, Reader};
+use norn_harness::failure::{CheckResult, Failure};
 
-use crate::event_log::history::{CheckResult, Failure};
+use norn_node::{Node, Reader};
 
 /// Bytes by which one request may exceed a limit: a transaction with a few of the workloads'
 /// longest values.

@@ -1,7 +1,7 @@
 //! Convergence: within a bound of simulated time after all faults have ended, every member serves a
 //! new write, all members have applied the same entries, and watchers are up to date.
 
-use crate::event_log::history::{CheckResult, Failure};
+use norn_harness::failure::{CheckResult, Failure};
 
 /// A member's applied index, term and leader.
 pub(crate) type MemberProgress = (u64, u64, u64);

@@ -7,11 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use norn_harness::failure::{CheckResult, Failure};
 use norn_node::{Node, Reader};
 use norn_raft::quorum::Voters;
 use norn_raft::{EntryKind, Index, NodeId, RawNode};
-
-use crate::event_log::history::{CheckResult, Failure};
 
 /// Number of configurations remembered per member. A commit may have been counted in any of those
 /// of its last turns.

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_proto::mvccpb::KeyValue;
 
 use crate::checkers::model::Model;
-use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
+use crate::event_log::history::{Op, OpRequest, OpResponse, Outcome, calls_of};
 use crate::workload::{bank, key_requests, lock};
 
 /// Checks that no write is applied twice, every acknowledged one is applied, and no refused one is.
@@ -30,7 +31,7 @@ pub(crate) fn check(ops: &[Op], model: &Model) -> CheckResult {
                 if op.ask.values().iter().any(|value| written.contains(value)) {
                     let failure =
                         Failure::new("A rejected write is not applied.", format!("{op:?}"));
-                    return Err(failure.with_ops(&[op]));
+                    return Err(failure.with_calls(calls_of(&[op])));
                 }
             }
             Outcome::Unknown => {}
@@ -75,5 +76,6 @@ fn check_acknowledged(op: &Op, revision: i64, response: &OpResponse, model: &Mod
 
     let events = model.events.get(&revision);
     let detail = format!("{op:?}\nin the final history at revision {revision}: {events:?}");
-    Err(Failure::new("An acknowledged write is in the final history.", detail).with_ops(&[op]))
+    Err(Failure::new("An acknowledged write is in the final history.", detail)
+        .with_calls(calls_of(&[op])))
 }

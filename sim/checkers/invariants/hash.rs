@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::failure::{CheckResult, Failure};
+
 use norn_proto::mvccpb::KeyValue;
 
 use crate::checkers::model::Model;
-use crate::event_log::history::{CheckResult, Failure};
 
 /// State that was hashed: revision, compacted revision, and whether a compaction computed the hash.
 pub(crate) type HashPoint = (i64, i64, bool);

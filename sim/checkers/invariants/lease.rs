@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use crate::checkers::apply_times::ApplyTimes;
+use norn_harness::failure::{CheckResult, Failure};
+
 use crate::checkers::model::{LeaseLifetime, Model};
-use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
+use crate::event_log::history::{Op, OpRequest, OpResponse, Outcome};
 
 /// Tolerance for early expiry, in microseconds: members count in milliseconds.
 const RESOLUTION_US: u64 = 5_000;

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::mix;
 
-use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
-use crate::rng::mix;
+use crate::event_log::history::{Op, OpRequest, OpResponse, Outcome, calls_of};
 
 /// Steps after which the search for a key is given up.
 const STEPS_MAX: usize = 300_000;
@@ -264,7 +265,7 @@ impl<'a, 'b> Search<'a, 'b> {
             )
         }));
         Failure::new("Each key is a linearizable register.", lines.join("\n"))
-            .with_ops(&[self.calls[at].op])
+            .with_calls(calls_of(&[self.calls[at].op]))
     }
 }
 

@@ -1,10 +1,10 @@
 //! Locks and elections: what their clients are told matches the queue of keys in the log.
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_proto::mvccpb::KeyValue;
 
 use crate::checkers::model::Model;
-use crate::event_log::history::{CheckResult, Failure};
 
 pub(crate) fn violation(detail: String) -> CheckResult {
     Err(Failure::new("The oldest key in a queue holds the lock or leads the election.", detail))

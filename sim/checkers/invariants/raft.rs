@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::fault_log::{ClusterFault, FaultLog};
 use norn_node::{Command, Node, Reader};
 use norn_raft::{Entry, Index};
 
@@ -11,8 +13,6 @@ use crate::checkers::invariants::disks::DurableStateCheck;
 use crate::checkers::invariants::{bounds, state};
 use crate::checkers::model::Model;
 use crate::checkers::responses::{CallFailure, Circumstances, Exchange, ResponseCheck};
-use crate::event_log::fault_log::{ClusterFault, FaultLog};
-use crate::event_log::history::{CheckResult, Failure};
 use crate::run_plan::options::Options;
 use crate::workload::rpc::Request;
 

@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::difference::first_difference;
+use norn_harness::failure::{CheckResult, Failure};
+
 use crate::checkers::model::Model;
 use crate::checkers::model::view::ModelView;
-use crate::event_log::difference::first_difference;
-use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
+use crate::event_log::history::{Op, OpRequest, OpResponse, Outcome, calls_of};
 
 pub(crate) fn check(ops: &[Op], model: &Model) -> CheckResult {
     check_real_time_order(ops)?;
@@ -52,7 +54,7 @@ fn check_real_time_order(ops: &[Op]) -> CheckResult {
         if revision < most || (changes && revision == most) {
             let detail = format!("first: {before:?}\nthen: {op:?}");
             let failure = Failure::new("Linearizable revisions follow real time.", detail);
-            return Err(failure.with_ops(&[before, op]));
+            return Err(failure.with_calls(calls_of(&[before, op])));
         }
     }
     Ok(())
@@ -83,7 +85,7 @@ fn check_monotonic_reads(ops: &[Op]) -> CheckResult {
             {
                 let detail = format!("first: {before:?}\nthen: {op:?}");
                 let failure = Failure::new("A member's revision never decreases.", detail);
-                return Err(failure.with_ops(&[before, op]));
+                return Err(failure.with_calls(calls_of(&[before, op])));
             }
         }
     }
@@ -156,5 +158,6 @@ fn check_response(op: &Op, model: &Model) -> CheckResult {
         format!("the changes in the log: {}", first_difference(&logged, &Some(view.changes)))
     };
     let detail = format!("{:?}\non n{} at revision {revision}, {problem}", op.ask, op.node + 1);
-    Err(Failure::new("A response matches the state at its revision.", detail).with_ops(&[op]))
+    Err(Failure::new("A response matches the state at its revision.", detail)
+        .with_calls(calls_of(&[op])))
 }

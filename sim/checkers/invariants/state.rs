@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_node::{Member, Node, Reader};
 
 use crate::checkers::model::Model;
 use crate::checkers::model::state::ModelState;
-use crate::event_log::history::{CheckResult, Failure};
 
 type Rows = BTreeMap<String, String>;
 

@@ -1,8 +1,8 @@
 //! The cluster version equals the members' version, unless an operator downgrades it.
 
-use norn_node::parse_version;
+use norn_harness::failure::Failure;
 
-use crate::event_log::history::Failure;
+use norn_node::parse_version;
 
 /// The version that all members end up with. `OLDER` is the downgrade target.
 pub(crate) const NEWEST: (u64, u64) = (3, 7);

@@ -1,10 +1,11 @@
 //! Watches: events are ordered, unique and complete; revisions are not split; progress
 //! notifications and previous values are correct.
 
+use norn_harness::failure::{CheckResult, Failure};
+
 use norn_proto::mvccpb::{KeyValue, event::EventType};
 
 use crate::checkers::model::Model;
-use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::watch_history::{WatchHistory, header_revision};
 
 /// What a watcher must have received, besides the events that its history selects.

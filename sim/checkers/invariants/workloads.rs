@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_proto::mvccpb::KeyValue;
 
 use crate::checkers::model::Model;
-use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
+use crate::event_log::history::{Op, OpRequest, OpResponse, Outcome, calls_of};
 use crate::workload::{append, bank, election, lock};
 
 pub(crate) fn check(ops: &[Op], model: &Model) -> CheckResult {
@@ -126,7 +127,7 @@ fn check_leader_order(ops: &[Op]) -> CheckResult {
         {
             let detail = format!("first: {before:?}\nthen: {op:?}");
             let failure = Failure::new("An election has one leader at a time.", detail);
-            return Err(failure.with_ops(&[before, op]));
+            return Err(failure.with_calls(calls_of(&[before, op])));
         }
     }
     Ok(())

@@ -7,6 +7,7 @@ mod file_order;
 mod full_disk;
 mod idle;
 mod lease_proposals;
+mod log_id;
 mod membership;
 mod overlaps;
 mod progress;
@@ -20,6 +21,7 @@ mod watch_order;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_node::{
     CallId, Error, Method, Node, NodeEvent, NodeInput, NodeOutput, Reader, WatchOutput,
 };
@@ -32,7 +34,6 @@ use self::calls::Call;
 use self::overlaps::Noticed;
 pub(crate) use self::overlaps::Overlaps;
 use super::raft::{Moment, RaftMonitors};
-use crate::event_log::history::{CheckResult, Failure};
 use crate::run_plan::overlap::Interruption;
 
 struct Turn<'a, R> {
@@ -106,6 +107,7 @@ pub(crate) struct MemberMonitors {
     full_disk: full_disk::Monitor,
     idle: idle::Monitor,
     lease_proposals: lease_proposals::Monitor,
+    log_id: log_id::Monitor,
     progress: progress::Monitor,
     renewals: renewals::Monitor,
     retention: retention::Monitor,
@@ -177,6 +179,7 @@ impl MemberMonitors {
                 NodeInput::Message(message) => traffic.received.push(message.clone()),
                 NodeInput::SnapshotReceived { message, file } => {
                     self.files.received.push(file.clone());
+                    self.log_id.on_snapshot(message);
                     self.noticed.has_received_snapshot = true;
 
                     let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
@@ -232,6 +235,7 @@ impl MemberMonitors {
         self.has_written |= !output.disk.is_empty();
 
         self.lease_proposals.on_messages(&output.messages);
+        self.log_id.on_messages(&output.messages);
         self.catch_up.on_output(output);
         self.file_order.on_batches(&output.disk);
         self.full_disk.on_batches(&output.disk);
@@ -314,6 +318,7 @@ impl MemberMonitors {
 
         self.renewals.check(&turn, has_lease_checkpoints)?;
         self.lease_proposals.check(&turn)?;
+        self.log_id.check(&turn)?;
         self.progress.check(&turn)?;
         self.snapshots.check(&turn)?;
         self.catch_up.check(&turn)?;

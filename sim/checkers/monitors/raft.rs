@@ -7,10 +7,10 @@ mod read_index;
 mod replication;
 mod votes;
 
+use norn_harness::difference::changed_fields;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_raft::quorum::Voters;
-use norn_raft::{Index, Message, MessageKind, NodeId, RawNode, Role, Status, Term};
-
-use crate::event_log::history::{CheckResult, Failure};
+use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode, Role, Status, Term};
 
 /// Ticks by which a node may be ahead of its clock: after a stall, two follow each other at once.
 const TICK_SLACK: u64 = 3;
@@ -41,12 +41,25 @@ pub(super) struct RaftState {
     pub status: Status,
     voters: Voters,
     last: (Term, Index),
+    /// The index of a snapshot that is not durable yet, or else of the first membership change that
+    /// is committed and not applied.
+    pending_membership: Option<Index>,
 }
 
 impl RaftState {
     fn of(raft: &RawNode) -> RaftState {
         let last = (raft.term_at(raft.last_index()).unwrap_or_default(), raft.last_index());
-        RaftState { status: raft.status(), voters: raft.membership().voters.clone(), last }
+        let voters = raft.membership().voters.clone();
+
+        let is_change =
+            |index: &Index| raft.entry(*index).is_some_and(|entry| entry.kind != EntryKind::Normal);
+        let pending_membership = if raft.first_index() > raft.storage().first_index() {
+            Some(raft.first_index().prev())
+        } else {
+            (raft.applied().0 + 1..=raft.committed().0).map(Index).find(is_change)
+        };
+
+        RaftState { status: raft.status(), voters, last, pending_membership }
     }
 
     /// The node's term, if it is the leader.
@@ -144,9 +157,8 @@ impl RaftMonitors {
             .and_then(|()| self.acknowledgements.check(&turn))
             .and_then(|()| self.read_index.check(&turn))
             .map_err(|failure| {
-                let before = before.status;
-                let after = after.status;
-                let detail = format!("{}\nbefore: {before:?}\nafter: {after:?}", failure.detail);
+                let changed = changed_fields(&before.status, &after.status);
+                let detail = format!("{}\nchanged in this turn: {changed}", failure.detail);
                 Failure { detail, ..failure }
             })?;
 

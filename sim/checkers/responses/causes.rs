@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::fault_log::{ClusterFault, MachineFault};
 use norn_node::{Credentials, Error};
 use norn_proto::etcdserverpb as pb;
 
 use super::allowances::Allowance;
 use super::{Call, CallFailure, Path, ResponseCheck, is_jwt, key_limit};
 use crate::checkers::model::validation::{Consistency, consistency, needs_space};
-use crate::event_log::fault_log::{ClusterFault, MachineFault};
 use crate::workload::rpc::Request;
 
 /// What etcd's quota charges for a put, besides its key and its value.

@@ -3,14 +3,14 @@
 
 use std::fmt::Debug;
 
+use norn_harness::difference::first_difference;
+use norn_harness::fault_log::MachineFault;
 use norn_node::Error;
 use norn_proto::etcdserverpb as pb;
 
 use super::allowances::{Allowance, Allowances};
 use super::{Call, Outcome, ResponseCheck, snapshots};
 use crate::checkers::model::state::ModelState;
-use crate::event_log::difference::first_difference;
-use crate::event_log::fault_log::MachineFault;
 use crate::workload::rpc::{Request, Response};
 
 /// The allowances under which two outcomes agree, or where they differ.

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_node::Error;
 
 use super::{CallFailure, Exchange};
 use crate::checkers::model::Model;
 use crate::checkers::model::validation::needs_space;
-use crate::event_log::history::{CheckResult, Failure};
 use crate::workload::rpc::Request;
 
 /// The errors which promise that a request has had no effect, and will have none.

@@ -5,6 +5,8 @@ use std::error::Error;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use norn_harness::difference::first_difference;
+use norn_harness::failure::Failure;
 use norn_proto::mvccpb::KeyValue;
 use norn_proto::{authpb, etcdserverpb as pb, leasepb};
 use norn_storage::bbolt::BoltReader;
@@ -13,8 +15,6 @@ use prost::Message;
 use crate::checkers::model::Model;
 use crate::checkers::model::state::ModelState;
 use crate::checkers::model::users::AuthModel;
-use crate::event_log::difference::first_difference;
-use crate::event_log::history::Failure;
 
 /// Length of a revision as the key of a record. That of a deletion is one byte longer.
 const REVISION_BYTES: usize = 17;

@@ -3,12 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::git_commit;
+use norn_harness::page;
+use norn_harness::report::{RunStatus, collapse_padding};
+
+use super::COMMIT;
 use crate::cli::args::Args;
 use crate::cli::launch::Launcher;
 use crate::cli::mutant_list;
-use crate::event_log::page;
-use crate::event_log::report::{RunStatus, collapse_padding, exit_status_for};
+use crate::event_log::verdict::exit_status_for;
 use crate::flight::{Summary, TimeWindow, replay};
 
 pub(super) fn flight(args: &Args) -> Result<RunStatus, String> {
@@ -43,7 +45,7 @@ pub(super) fn flight(args: &Args) -> Result<RunStatus, String> {
 fn write_page(args: &Args, summary: &Summary, path: &str) -> Result<(), String> {
     let header = page::PageHeader {
         title: format!("recorded: {}", args.paths.join(", ")),
-        commit: git_commit(),
+        commit: COMMIT.to_owned(),
         replay: format!("norn-sim flight {}", args.paths.join(" ")),
     };
     let html = page::render(&summary.recording, &header);

@@ -9,14 +9,20 @@ mod shrink;
 mod sweep;
 mod tla;
 
+use norn_harness::case_result::CaseResult;
+use norn_harness::failure_file::SavedFailure;
+use norn_harness::fault::FaultKind;
+use norn_harness::record::{EventKind, TraceRecord};
+use norn_harness::report::RunStatus;
+
 use crate::cli::args::{Args, Command};
-use crate::cli::failure_file::SavedFailure;
-use crate::cli::runner::{CaseResult, Runner};
+use crate::cli::runner::Runner;
 use crate::cli::{coverage, mutants, regressions};
-use crate::event_log::record::{EventKind, TraceRecord};
-use crate::event_log::report::RunStatus;
 use crate::run_plan::case::Case;
-use crate::run_plan::fault::FaultKind;
+use crate::run_plan::description::CaseDescription;
+
+/// The commit that this program was built from.
+pub(crate) const COMMIT: &str = env!("NORN_BUILD_COMMIT");
 
 /// Runs a command line that begins with the program's name, and prints its errors.
 pub fn execute_line(words: impl IntoIterator<Item = String>) -> RunStatus {
@@ -46,7 +52,8 @@ fn execute(args: &Args) -> Result<RunStatus, String> {
     if let Some(dir) = &args.tla {
         return tla::write(args, dir);
     }
-    let is_sweep = matches!(args.command(), Command::Sweep | Command::Bugs);
+    let is_sweep =
+        matches!(args.command(), Command::Sweep | Command::Bugs) || args.has_result_format();
     if is_sweep && args.trace.is_some() {
         eprintln!("--trace has no effect on a sweep: use it with `run` or `replay`");
     }
@@ -55,8 +62,8 @@ fn execute(args: &Args) -> Result<RunStatus, String> {
     }
 
     match args.command() {
-        Command::Run => run::run(args),
-        Command::Sweep | Command::Bugs => sweep::sweep(args),
+        Command::Run if !is_sweep => run::run(args),
+        Command::Run | Command::Sweep | Command::Bugs => sweep::sweep(args),
         Command::Coverage => coverage::report(args),
         Command::Shrink => shrink::shrink(args),
         Command::Replay => replay::replay(args),
@@ -74,29 +81,38 @@ fn execute(args: &Args) -> Result<RunStatus, String> {
 /// The case in the file that the command line names, or else the one that its flags describe.
 fn selected_case(args: &Args) -> Result<Case, String> {
     match args.file() {
-        Some(file) => SavedFailure::read(file.as_ref())?.case(),
+        Some(file) => Case::from_flags(&SavedFailure::read(file.as_ref())?.flags),
         None => Ok(args.cases.first().ok_or("no case")?.clone()),
     }
 }
 
-/// Commit of the source that this program was built from, as git describes it.
-pub(crate) fn git_commit() -> String {
-    let output = std::process::Command::new("git")
-        .args(["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty"])
-        .output();
-    let text = output.ok().filter(|out| out.status.success()).map(|out| out.stdout);
-    text.map_or("unknown".into(), |text| String::from_utf8_lossy(&text).trim().to_owned())
-}
-
-/// Runs one case for `run` or `replay`, and prints the faults that it injects.
+/// Runs one case for `run` or `replay`, and prints its setup and the faults that it injects.
 fn run_verbosely(args: &Args, runner: &Runner, case: &Case) -> Result<CaseResult, String> {
-    if args.is_quiet && args.trace.is_none() {
-        return runner.run(case);
+    // A long run has too many faults to list, and its events would take gigabytes.
+    let lists_faults = !args.is_quiet && !case.choices.has_duration();
+
+    let (ran, records) = if lists_faults || args.trace.is_some() {
+        let (ran, recording) = runner.record(case)?;
+        args.trace.iter().try_for_each(|file| recording.write_lines(file))?;
+        (ran, recording.records)
+    } else {
+        (runner.run_and_explain(case)?, Vec::new())
+    };
+
+    // A small simulation has neither the seed's cluster nor its faults.
+    if args.is_quiet || ran.stats.small_run.is_some() {
+        return Ok(ran);
     }
-    let (ran, recording) = runner.record(case)?;
-    args.trace.iter().try_for_each(|file| recording.write_lines(file))?;
-    if !args.is_quiet {
-        print_injected(&recording.records);
+
+    if args.has_details {
+        println!("{:#?}", case.options());
+    } else {
+        print!("{}", CaseDescription(case));
+    }
+    if lists_faults {
+        print_injected(&records);
+    } else {
+        println!("injected: {}", ran.tally.injected_faults());
     }
     Ok(ran)
 }
@@ -120,7 +136,7 @@ fn print_injected(records: &[TraceRecord]) {
 fn format_result(case: &Case, ran: &CaseResult) -> String {
     let mut text = ran.text.clone();
     if ran.exit != RunStatus::Pass {
-        text += &format!("commit {}\nreplay: {}\n", git_commit(), case.command_line());
+        text += &format!("commit {}\nreplay: {}\n", COMMIT, case.command_line());
     }
     text
 }

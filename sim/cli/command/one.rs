@@ -1,10 +1,12 @@
 //! `norn-sim one`: runs one case for a parent `norn-sim`. Prints the run's output, then its
 //! statistics.
 
+use norn_harness::case_result::CaseResult;
+use norn_harness::report::RunStatus;
+
 use crate::cli::args::Args;
 use crate::cli::mutant_list;
-use crate::cli::runner::{self, CaseResult};
-use crate::event_log::report::RunStatus;
+use crate::cli::runner;
 
 pub(super) fn run_one(args: &Args) -> Result<RunStatus, String> {
     let case = args.cases.first().ok_or("no case")?;

@@ -1,10 +1,11 @@
 //! `norn-sim report`: a run as an HTML page.
 
-use super::{format_result, git_commit, selected_case};
+use norn_harness::page;
+use norn_harness::report::RunStatus;
+
+use super::{COMMIT, format_result, selected_case};
 use crate::cli::args::Args;
 use crate::cli::runner::Runner;
-use crate::event_log::page;
-use crate::event_log::report::RunStatus;
 
 pub(super) fn write_report(args: &Args) -> Result<RunStatus, String> {
     let case = selected_case(args)?;
@@ -18,7 +19,7 @@ pub(super) fn write_report(args: &Args) -> Result<RunStatus, String> {
 
     let head = page::PageHeader {
         title: format!("{}, seed {}", case.tier.name(), case.seed),
-        commit: git_commit(),
+        commit: COMMIT.to_owned(),
         replay,
     };
     let text = page::render(&recording, &head);

@@ -1,25 +1,27 @@
-//! `norn-sim replay`: repeats a saved failure. The run must be the same, event for event, and any
-//! difference is reported.
+//! `norn-sim replay`: repeats a saved failure. It passes after a fix. Otherwise the run must be
+//! the same, event for event, and any difference is reported.
 
 use std::path::Path;
 
-use super::{format_result, git_commit, run_verbosely};
+use norn_harness::failure_file::SavedFailure;
+use norn_harness::report::RunStatus;
+
+use super::{COMMIT, format_result, run_verbosely};
 use crate::cli::args::Args;
-use crate::cli::failure_file::SavedFailure;
 use crate::cli::runner::Runner;
-use crate::event_log::report::RunStatus;
+use crate::run_plan::case::Case;
 
 pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
     let file = args.file().ok_or("no file")?;
     let saved = SavedFailure::read(Path::new(file))?;
-    let case = saved.case().map_err(|error| format!("{file}: {error}"))?;
+    let case = Case::from_flags(&saved.flags).map_err(|error| format!("{file}: {error}"))?;
     let runner = Runner::new([&case])?;
 
     println!(
         "{file}: {}\nsaved at commit {}, this is {}",
         case.command_line(),
         saved.commit,
-        git_commit()
+        COMMIT
     );
 
     let ran = run_verbosely(args, &runner, &case)?;
@@ -29,6 +31,11 @@ pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
         return Ok(ran.exit);
     }
 
+    if let (RunStatus::Pass, Some(invariant)) = (ran.exit, &saved.invariant) {
+        println!("This case now passes. When it was saved, it violated: {invariant}");
+        return Ok(RunStatus::Pass);
+    }
+
     println!(
         "NOT THE SAME RUN: trace {:016x} ({}) was saved, and now it is {:016x} ({})",
         saved.hash,
@@ -36,7 +43,7 @@ pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
         ran.stats.hash,
         ran.invariant.as_deref().unwrap_or("passed"),
     );
-    if saved.commit != git_commit() {
+    if saved.commit != COMMIT {
         println!("Another commit may behave differently: try the one that it was saved at.");
     }
     Ok(RunStatus::Difference)

@@ -3,40 +3,51 @@
 
 use std::path::PathBuf;
 
-use super::{format_result, git_commit, print_injected, selected_case};
+use norn_harness::failure_file::SavedFailure;
+use norn_harness::report::RunStatus;
+use norn_harness::shrink::{Budget, Search};
+
+use super::{COMMIT, format_result, print_injected, selected_case};
 use crate::cli::args::Args;
-use crate::cli::failure_file::SavedFailure;
 use crate::cli::runner::Runner;
-use crate::cli::shrink::{Budget, Shrinker};
-use crate::event_log::report::RunStatus;
+use crate::cli::shrink::describe_size;
+use crate::run_plan::case::Case;
 
 pub(super) fn shrink(args: &Args) -> Result<RunStatus, String> {
     let case = selected_case(args)?;
     let runner = Runner::new([&case])?;
-    println!("commit {}, {}", git_commit(), case.command_line());
+    println!("commit {}, {}", COMMIT, case.command_line());
 
     let budget = Budget::new(args.runs, args.time);
-    let mut shrinker = Shrinker::new(&case, budget, |case| runner.run(case))?;
-    shrinker.tells = !args.is_quiet;
-    let original_size = shrinker.size();
-    let shrunk = shrinker.shrink()?;
+    let Some(mut search) = Search::begin(&case, budget, |case: &Case| runner.run(case))? else {
+        return Err(format!("nothing to shrink: {} violated no invariant", case.command_line()));
+    };
 
+    let original_size = describe_size(&case, &search.stats);
+    if !args.is_quiet {
+        println!("run   1: {original_size}");
+        search.describe = Some(describe_size);
+    }
+    crate::cli::shrink::shrink(&mut search)?;
+
+    let Search { best: shrunk, stats, invariant, runs, .. } = search;
     let (ran, recording) = runner.record(&shrunk)?;
-    if ran.invariant.as_deref() != Some(shrinker.invariant()) {
-        let invariant = shrinker.invariant();
+    if ran.invariant.as_ref() != Some(&invariant) {
         let now = ran.invariant.unwrap_or_default();
         println!("NOT THE SAME RUN: violated {invariant:?}, but {now:?} when rerun");
         return Ok(RunStatus::Difference);
     }
 
     print!("{}", format_result(&shrunk, &ran));
-    println!("injected faults:");
-    print_injected(&recording.records);
-    println!("from {original_size}\n  to {} in {} runs", shrinker.size(), shrinker.runs());
+    if stats.small_run.is_none() {
+        println!("injected faults:");
+        print_injected(&recording.records);
+    }
+    println!("from {original_size}\n  to {} in {runs} runs", describe_size(&shrunk, &stats));
 
     let name = args.out.clone().unwrap_or_else(|| format!("{}.case", case.name()));
     let file = PathBuf::from(name);
-    SavedFailure::new(&shrunk, &ran, &git_commit()).write(&file)?;
+    SavedFailure::new(shrunk.flags(), &ran, COMMIT).write(&file)?;
     println!("replay: cargo sim replay {}", file.display());
     Ok(RunStatus::Pass)
 }

@@ -5,15 +5,18 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use super::{format_result, git_commit};
-use crate::cli::args::{Args, Command};
-use crate::cli::failure_file::SavedFailure;
+use norn_harness::case_result::CaseResult;
+use norn_harness::failure_file::SavedFailure;
+use norn_harness::report::{RunStatus, Stats};
+use norn_harness::tally::EventCounts;
+
+use super::{COMMIT, format_result};
+use crate::cli::args::{Args, Command, Format};
 use crate::cli::parallel;
 use crate::cli::progress::Progress;
-use crate::cli::runner::{CaseResult, Runner};
+use crate::cli::results::{self, SeedResult};
+use crate::cli::runner::Runner;
 use crate::components::raft::RUNS_PER_SEED;
-use crate::event_log::report::{RunStatus, Stats};
-use crate::event_log::tally::EventCounts;
 use crate::run_plan::case::{Case, Tier};
 
 /// One seed in this many is rerun in another process, to check determinism.
@@ -32,6 +35,8 @@ struct SweepTotals {
     passed: usize,
     twice: usize,
     exit: Option<RunStatus>,
+    /// Only for `--junit`.
+    results: Vec<SeedResult>,
 }
 
 pub(super) fn sweep(args: &Args) -> Result<RunStatus, String> {
@@ -41,17 +46,21 @@ pub(super) fn sweep(args: &Args) -> Result<RunStatus, String> {
     let last = args.cases.last();
     let (first, last) = first.zip(last).ok_or("no seeds to run")?;
     let count = args.cases.len();
-    println!(
-        "commit {}, profile {:?}, {count} seeds from {} to {}",
-        git_commit(),
-        first.profile,
-        first.seed,
-        last.seed
-    );
+    let is_text = args.format == Format::Text;
+    if is_text {
+        let Case { profile, seed, .. } = first;
+        println!(
+            "commit {COMMIT}, profile {profile:?}, {count} seeds from {seed} to {}",
+            last.seed
+        );
+    }
 
     if let Some(dir) = &args.keep {
         std::fs::create_dir_all(dir).map_err(|error| format!("{dir}: {error}"))?;
     }
+
+    // A path that cannot be written must not cost a whole sweep.
+    write_junit(args, &[])?;
 
     let started = Instant::now();
     let totals = Mutex::new(SweepTotals::default());
@@ -65,6 +74,7 @@ pub(super) fn sweep(args: &Args) -> Result<RunStatus, String> {
         let mut totals = totals.lock().expect("the mutex is not poisoned");
         totals.twice += usize::from(is_rerun);
         totals.add(&ran);
+        totals.results.extend(args.junit.as_ref().map(|_| SeedResult::new(case, &ran)));
 
         progress.clear();
         report_case(args, case, &ran)?;
@@ -73,15 +83,14 @@ pub(super) fn sweep(args: &Args) -> Result<RunStatus, String> {
         Ok(ran.exit == RunStatus::Pass || args.keeps_going)
     });
     progress.clear();
-    swept?;
 
     let totals = totals.into_inner().expect("the mutex is not poisoned");
-    totals.print(args, started.elapsed().as_secs_f64());
-    if totals.ran < count {
-        println!("{} of {count} seeds were not started", count - totals.ran);
-    }
+    write_junit(args, &totals.results)?;
+    swept?;
 
-    println!("passed {} of {}", totals.passed, totals.ran);
+    if is_text {
+        totals.print(args, started.elapsed().as_secs_f64());
+    }
 
     // A sweep whose time ended before any run has shown nothing, and must not pass.
     let without_failure = if totals.ran > 0 { RunStatus::Pass } else { RunStatus::Harness };
@@ -90,7 +99,7 @@ pub(super) fn sweep(args: &Args) -> Result<RunStatus, String> {
 
 /// Runs a case. Also returns whether it was rerun to check determinism.
 fn run_case(runner: &Runner, case: &Case, position: usize) -> Result<(CaseResult, bool), String> {
-    let mut ran = runner.run(case)?;
+    let mut ran = runner.run_and_explain(case)?;
 
     let one_in = if case.tier == Tier::Core { CORE_RERUN_ONE_IN } else { RERUN_ONE_IN };
     let is_rerun = position.is_multiple_of(one_in);
@@ -111,19 +120,31 @@ fn run_case(runner: &Runner, case: &Case, position: usize) -> Result<(CaseResult
 fn report_case(args: &Args, case: &Case, ran: &CaseResult) -> Result<(), String> {
     let has_failed = ran.exit != RunStatus::Pass;
 
-    if !args.is_quiet || has_failed {
-        print!("{}", format_result(case, ran));
-    }
+    let mut text = format_result(case, ran);
     if args.command() == Command::Bugs && has_failed {
-        println!("(seed {} of the {} tier had failed before)", case.seed, case.tier.name());
+        text +=
+            &format!("(seed {} of the {} tier had failed before)\n", case.seed, case.tier.name());
     }
 
     if has_failed && let Some(dir) = &args.keep {
         let file = Path::new(dir).join(format!("{}.case", case.name()));
-        SavedFailure::new(case, ran, &git_commit()).write(&file)?;
-        println!("kept: {}", file.display());
+        SavedFailure::new(case.flags(), ran, COMMIT).write(&file)?;
+        text += &format!("kept: {}\n", file.display());
+    }
+
+    match args.format {
+        Format::Json => println!("{}", SeedResult::new(case, ran).to_json()),
+        Format::Text if has_failed || !args.is_quiet => print!("{text}"),
+        Format::Text => {}
     }
     Ok(())
+}
+
+fn write_junit(args: &Args, results: &[SeedResult]) -> Result<(), String> {
+    let Some(file) = &args.junit else { return Ok(()) };
+
+    std::fs::write(file, results::to_junit(results))
+        .map_err(|error| format!("--junit {file}: {error}"))
 }
 
 impl SweepTotals {
@@ -171,8 +192,17 @@ impl SweepTotals {
         print!("{}", self.tally.summary(is_cluster));
         let missing = self.tally.missing(is_cluster);
         // A sweep of few seeds naturally misses kinds.
-        if !missing.is_empty() && self.ran >= FULL_COVERAGE_SEEDS {
+        if !missing.is_empty()
+            && self.ran >= FULL_COVERAGE_SEEDS
+            && !args.cases[0].choices.has_faults()
+        {
             println!("never seen: {}", missing.join(", "));
         }
+
+        let count = args.cases.len();
+        if self.ran < count {
+            println!("{} of {count} seeds were not started", count - self.ran);
+        }
+        println!("passed {} of {}", self.passed, self.ran);
     }
 }

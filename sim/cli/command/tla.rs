@@ -4,9 +4,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use norn_harness::report::RunStatus;
+
 use crate::cli::args::Args;
 use crate::cli::launch::Launcher;
-use crate::event_log::report::RunStatus;
 use crate::run_plan::case::Tier;
 
 /// Limit for the events in one trace. The time to check a trace grows with the square of its

@@ -16,11 +16,11 @@ mod volumes;
 use std::rc::Rc;
 
 use madsim::task::spawn_local;
+use norn_harness::failure::CheckResult;
+use norn_harness::rng::Rng;
 
 use self::site::Site;
 use super::deployment::Deployment;
-use crate::event_log::history::CheckResult;
-use crate::rng::Rng;
 
 const ACCIDENTS_MAX: u64 = 2;
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use madsim::task::spawn_local;
 use madsim::time::{sleep, timeout};
+use norn_harness::rng::Rng;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
 
 use super::deployment::{Deployment, Entry, Installation, Spec, VOTERS_MAX};
 use super::operator;
-use crate::rng::Rng;
 
 const ACTIONS_MAX: u64 = 14;
 /// Typical time between two actions, and of a restart, in microseconds.

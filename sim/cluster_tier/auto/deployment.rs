@@ -8,6 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use madsim::task::spawn_local;
 use madsim::time::sleep;
+use norn_harness::failure::Failure;
+use norn_harness::rng::Rng;
 use norn_node::Members;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
 use norn_server::serve::ProcessExit;
@@ -15,8 +17,6 @@ use tokio::sync::Notify;
 
 use crate::cluster_tier::members::{run_nornd, run_removed_nornd};
 use crate::cluster_tier::state::add_exact_machine;
-use crate::event_log::history::Failure;
-use crate::rng::Rng;
 
 /// The most voters that members grow to by themselves.
 pub(super) const VOTERS_MAX: usize = 7;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use norn_harness::rng::Rng;
+
 use norn_server::platform::runtime::simulated::{self as world, Host};
 
 use super::deployment::Deployment;
-use crate::rng::Rng;
 
 const LOOKUP_US: u64 = 300;
 /// Just below the dial timeout, so that a late response still counts.

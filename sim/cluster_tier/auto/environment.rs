@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::rng::{Rng, mix};
 use norn_node::{Config, Node, NodeInput};
 use norn_raft::{EntryKind, Index, Message};
 use norn_server::platform::runtime::disk::Reader;
@@ -12,7 +13,6 @@ use norn_server::serve::ProcessExit;
 use super::deployment::{Deployment, Progress, Status};
 use super::dns::Dns;
 use super::monitors::Monitors;
-use crate::rng::{Rng, mix};
 
 /// Typical latencies, in microseconds. One machine in four has the slow disk.
 const LINK_US: [u64; 3] = [200, 200, 20_000];

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::failure::{CheckResult, Failure};
 use norn_node::{ChangeContext, JoinRequest, Method, Node, NodeInput, quorum};
 use norn_raft::{ConfChange, ConfChangeKind, EntryKind, Index, codec};
 use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{Host, now};
 
 use super::deployment::{Deployment, Pod, VOTERS_MAX};
-use crate::event_log::history::{CheckResult, Failure};
 
 /// No request to join takes longer: its timeouts, and pauses of the leader.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);

@@ -1,12 +1,12 @@
 //! Why a call failed, and which failures a correct client must never see.
 
 use h2::Reason;
+use norn_harness::failure::Failure;
 use norn_node::{Code, Error};
 
 use crate::checkers::responses::CallFailure;
 use crate::cluster_tier::state::try_state;
 use crate::driver::client::AttemptEnd;
-use crate::event_log::history::Failure;
 use crate::workload::retries::AttemptError;
 
 /// HTTP/2 errors that blame the peer.

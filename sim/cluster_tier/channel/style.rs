@@ -1,7 +1,8 @@
 //! The many correct ways in which a client may use a connection.
 
+use norn_harness::rng::Rng;
+
 use crate::cluster_tier::state::State;
-use crate::rng::Rng;
 
 /// Latency up to which a window of a few hundred bytes still carries the workloads.
 const TINY_WINDOW_LATENCY_US: u64 = 100;

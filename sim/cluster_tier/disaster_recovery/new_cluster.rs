@@ -3,6 +3,9 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
@@ -16,9 +19,6 @@ use crate::cluster_tier::channel::{CallError, Channel};
 use crate::cluster_tier::state::{Event, State, state};
 use crate::cluster_tier::{command_line, members};
 use crate::driver::calls::UNKNOWN_MEMBER;
-use crate::event_log::history::{CheckResult, Failure};
-use crate::event_log::record::EventKind;
-use crate::rng::Rng;
 use crate::workload;
 
 /// How long an operator retries a request.

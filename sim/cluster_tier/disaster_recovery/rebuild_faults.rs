@@ -8,6 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::task::spawn_local;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::network::Network;
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
@@ -20,10 +24,6 @@ use super::new_cluster::{
 use crate::cluster_tier::channel::Channel;
 use crate::cluster_tier::members;
 use crate::cluster_tier::state::{Event, state};
-use crate::event_log::history::{CheckResult, Failure};
-use crate::event_log::record::EventKind;
-use crate::machine::network::Network;
-use crate::rng::Rng;
 use crate::workload;
 
 /// Faults after each step of the operator. They end, so that the step can succeed.

@@ -3,6 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::Rng;
+
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 
 use super::new_cluster::{
@@ -10,8 +13,6 @@ use super::new_cluster::{
     unexpected_exit_failure,
 };
 use crate::cluster_tier::state::{Event, State};
-use crate::event_log::history::{CheckResult, Failure};
-use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
 
 /// Time in which the members of a new cluster compare their data a few times.

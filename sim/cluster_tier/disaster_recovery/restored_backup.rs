@@ -3,6 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::Rng;
 use norn_server::platform::runtime::simulated::CrashKind;
 use norn_server::platform::runtime::time::timeout;
 
@@ -14,9 +16,7 @@ use super::rebuild_faults::{RebuildFaults, crash};
 use crate::cluster_tier::backups;
 use crate::cluster_tier::channel::Channel;
 use crate::cluster_tier::state::{Backup, State};
-use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::watch_history::WatchHistory;
-use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
 use crate::workload::{self, WatchOptions};
 

@@ -4,6 +4,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::Rng;
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
@@ -15,8 +17,6 @@ use super::new_cluster::{
 use super::rebuild_faults::{RebuildFaults, crash};
 use crate::cluster_tier::addresses::peer_url;
 use crate::cluster_tier::state::State;
-use crate::event_log::history::{CheckResult, Failure};
-use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
 
 /// Time until the operator acts. Meanwhile everything that the survivor has applied becomes

@@ -3,6 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::Rng;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
@@ -16,8 +18,6 @@ use crate::cluster_tier::channel::Channel;
 use crate::cluster_tier::command_line;
 use crate::cluster_tier::membership::PEER_PORT;
 use crate::cluster_tier::state::{Event, State};
-use crate::event_log::history::{CheckResult, Failure};
-use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
 
 /// Time for every member to have a write, and for a leader to contact the one that returns.

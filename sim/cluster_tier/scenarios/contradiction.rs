@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use madsim::time::{sleep, timeout};
+use norn_harness::fault_log::{MachineFault, OPEN_ENDED};
 
 use super::{Context, POLL_INTERVAL, Scenario, Stop, can_repair, crash};
 use crate::cluster_tier::rot;
 use crate::cluster_tier::state::state;
-use crate::event_log::fault_log::{MachineFault, OPEN_ENDED};
 use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 

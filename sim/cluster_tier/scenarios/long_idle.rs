@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use norn_harness::failure::Failure;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::time::timeout;
@@ -11,7 +12,6 @@ use prost::Message;
 use super::{REQUEST_TIMEOUT, Scenario, Stop, call, crash};
 use crate::cluster_tier::channel::{CallError, Channel, Style, WatchStream};
 use crate::cluster_tier::state::{State, state};
-use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::setting::Deployment;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use madsim::task::spawn_local;
 use madsim::time::sleep;
+use norn_harness::fault_log::MachineFault;
 use norn_server::platform::runtime::simulated as world;
 
 use super::{Context, REQUEST_TIMEOUT, Scenario, Stop, find_follower, put_probe};
 use crate::cluster_tier::channel::Channel;
 use crate::cluster_tier::state::state;
-use crate::event_log::fault_log::MachineFault;
 use crate::run_plan::focus::Focus;
 
 /// How long the member is paused: longer than the idle timeout of peer streams.

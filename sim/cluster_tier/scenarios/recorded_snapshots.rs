@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use madsim::time::sleep;
+use norn_harness::fault_log::{ClusterFault, OPEN_ENDED};
+use norn_harness::record::EventKind;
 use norn_server::platform::runtime::simulated as world;
 
 use super::{POLL_INTERVAL, REQUEST_TIMEOUT, Scenario, Stop, find_follower, put_probe};
 use crate::cluster_tier::channel::Channel;
 use crate::cluster_tier::state::{State, state};
-use crate::event_log::fault_log::{ClusterFault, OPEN_ENDED};
-use crate::event_log::record::EventKind;
 
 /// Writes while the member is cut off: more than any member's log retains.
 const MISSED_WRITES: usize = 150;

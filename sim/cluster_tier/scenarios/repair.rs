@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use madsim::time::{sleep, timeout};
+use norn_harness::failure::Failure;
 use norn_proto::nornpb::{ScrubRequest, ScrubResponse};
 use norn_server::platform::runtime::simulated as world;
 
@@ -11,7 +12,6 @@ use super::{Context, REQUEST_TIMEOUT, Scenario, Stop, crash, find_follower};
 use crate::cluster_tier::channel::{Channel, Rpc};
 use crate::cluster_tier::rot;
 use crate::cluster_tier::state::{State, state};
-use crate::event_log::history::Failure;
 use crate::machine::damage;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::task::spawn_local;
+use norn_harness::failure::Failure;
+use norn_harness::rng::Rng;
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::time::timeout;
@@ -18,9 +20,7 @@ use super::{
 };
 use crate::cluster_tier::channel::{CallError, Channel, WatchStream};
 use crate::cluster_tier::state::state;
-use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
-use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
 use crate::workload::wire::{compare_equal, txn};
 use crate::workload::{self, WatchOptions};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::task::spawn_local;
+use norn_harness::failure::Failure;
 use norn_node::{Error, Limits, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
@@ -15,7 +16,6 @@ use super::{
 use crate::cluster_tier::channel::{CallError, Channel};
 use crate::cluster_tier::command_line::has_short_keepalive;
 use crate::cluster_tier::state::state;
-use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
 use crate::run_plan::focus::Focus;
 use crate::workload::{self, WatchOptions};

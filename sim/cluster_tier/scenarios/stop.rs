@@ -1,7 +1,8 @@
 //! Why a scenario ends early.
 
+use norn_harness::failure::Failure;
+
 use crate::cluster_tier::channel::CallError;
-use crate::event_log::history::Failure;
 
 #[derive(Debug)]
 pub(super) enum Stop {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use h2::client::SendRequest;
 use http::HeaderMap;
+use norn_harness::failure::Failure;
 use norn_server::platform::runtime::time::timeout;
 
 use self::requests::Request;
@@ -17,7 +18,6 @@ use super::metrics::Metrics;
 use super::{Context, REQUEST_TIMEOUT, Scenario, Stop};
 use crate::cluster_tier::channel::connect_http2;
 use crate::cluster_tier::state::{State, state};
-use crate::event_log::history::Failure;
 use crate::run_plan::focus::Focus;
 
 /// Concurrent requests per seed.

@@ -4,18 +4,18 @@
 //! from its memory. The damage is aimed at the records of those entries.
 
 use bytes::Bytes;
+use norn_harness::rng::Rng;
 use norn_storage::{DiskRead as _, FileName};
 
 use super::Steps;
 use super::faults::FaultyCluster;
 use super::writes::Writes;
-use crate::rng::Rng;
 
 const STEPS: usize = 30;
 /// A record has at most this many bytes before its value: its frame, entry, request and key.
 const RECORD_HEAD_BYTES: u64 = 64;
 
-pub(super) fn run(rng: Rng, steps: &mut Steps) {
+pub(super) fn run(rng: Rng, steps: &Steps) {
     let faulty = &mut FaultyCluster::start(rng, steps, 3, |_, config| {
         config.catch_up_entries = config.catch_up_entries.min(3);
     });
@@ -39,6 +39,10 @@ pub(super) fn run(rng: Rng, steps: &mut Steps) {
 
     faulty.cluster.finish_transfers();
     for _ in 0..STEPS {
+        if !faulty.keeps_next_step() {
+            continue;
+        }
+
         writes.step(faulty);
     }
     writes.check(faulty);

@@ -9,6 +9,7 @@ mod membership;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use norn_harness::rng::Rng;
 use norn_node::{CallId, Config, Error, Method, NodeInput};
 use norn_raft::Message;
 use norn_storage::DiskQueue;
@@ -18,7 +19,6 @@ use self::membership::RequestedChanges;
 use super::Steps;
 use super::test_cluster::{RunningNode, TestCluster};
 use crate::checkers::invariants::bounds;
-use crate::rng::Rng;
 use crate::workload::weighted_index;
 
 pub(super) const TICK_MS: u64 = 100;
@@ -119,7 +119,7 @@ pub(super) enum Outcome {
 
 pub(super) struct FaultyCluster<'a> {
     pub(super) rng: Rng,
-    pub(super) steps: &'a mut Steps,
+    pub(super) steps: &'a Steps,
     pub(super) cluster: TestCluster,
     pub(super) members: Vec<u64>,
     /// Members that must not restart, because a case has damaged their files.
@@ -150,16 +150,18 @@ impl<'a> FaultyCluster<'a> {
     /// gets the same random numbers for each member.
     pub(super) fn start(
         mut rng: Rng,
-        steps: &'a mut Steps,
+        steps: &'a Steps,
         size: u64,
         tune: impl Fn(&mut Rng, &mut Config),
     ) -> FaultyCluster<'a> {
         let settings = rng.next();
-        let cluster = TestCluster::new(size, |config| {
+        let mut cluster = TestCluster::new(size, |config| {
             let rng = &mut Rng::new(settings);
             draw_settings(rng, config);
             tune(rng, config);
         });
+
+        super::tracing::observe(&mut cluster, steps);
 
         let mut weights = WEIGHTS.map(|(_, weight)| weight).to_vec();
         for weight in &mut weights[FIRST_FAULT..] {
@@ -190,6 +192,11 @@ impl<'a> FaultyCluster<'a> {
         faulty.cluster.now = faulty.cluster.now + STABLE_CONNECTION_MS;
         faulty.run_until("the first leader", FaultyCluster::is_settled);
         faulty
+    }
+
+    /// Whether the next step takes place, or shrinking has left it out.
+    pub(super) fn keeps_next_step(&mut self) -> bool {
+        self.steps.keeps_next(self.rng.state())
     }
 
     /// Leaves a kind of fault out of this case.
@@ -414,7 +421,7 @@ impl<'a> FaultyCluster<'a> {
     }
 
     /// Records a step with the number of its member, counted from 1.
-    pub(super) fn record(&mut self, name: &'static str, member: u64) {
+    pub(super) fn record(&self, name: &'static str, member: u64) {
         let position = self.members.iter().position(|id| *id == member);
         self.steps.record(name, position.map_or(0, |position| position as u64 + 1));
     }

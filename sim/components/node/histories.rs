@@ -3,6 +3,7 @@
 //! Transactions, reads, watchers, compactions, hashes, defragmentations and leases all use a few
 //! keys and tiny files, so that each meets the others, and the faults, within a hundred steps.
 
+use norn_harness::rng::Rng;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 
@@ -12,7 +13,6 @@ use super::hashes::Hashes;
 use super::key_history::{self, KeyHistory};
 use super::transactions::Transactions;
 use super::watch_clients::{self, WatchClients};
-use crate::rng::Rng;
 use crate::workload::weighted_index;
 
 const STEPS: usize = 120;
@@ -54,7 +54,7 @@ struct Case<'a> {
     hashes: Hashes,
 }
 
-pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
+pub(super) fn run(mut rng: Rng, steps: &Steps) {
     let size = *rng.pick(&[1, 3, 3]);
     let mut weights = WEIGHTS.map(|(_, weight)| weight);
     for weight in &mut weights[2..] {
@@ -74,6 +74,10 @@ pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
         case.faulty.cluster.deliver_all();
     }
     for _ in 0..STEPS {
+        if !case.faulty.keeps_next_step() {
+            continue;
+        }
+
         let (step, _) = WEIGHTS[weighted_index(&mut case.faulty.rng, &weights)];
         case.step(step);
     }

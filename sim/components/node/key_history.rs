@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use norn_harness::rng::Rng;
 use norn_proto::mvccpb::{Event, KeyValue};
-
-use crate::rng::Rng;
 
 /// Few keys, so that writes, reads and watchers meet.
 const KEYS: u64 = 8;

@@ -3,13 +3,13 @@
 //! The model is one time for each lease: until when its last renewal has promised it. A case begins
 //! with leases of different ages, so that some expire during each fault.
 
+use norn_harness::rng::Rng;
 use norn_node::{Method, Time};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::Steps;
 use super::faults::{Call, FaultyCluster, Outcome};
-use crate::rng::Rng;
 
 const STEPS: usize = 80;
 /// More than a leader revokes at once, if that knob is tiny.
@@ -31,7 +31,7 @@ struct Renewal {
     sent: Time,
 }
 
-pub(super) fn run(rng: Rng, steps: &mut Steps) {
+pub(super) fn run(rng: Rng, steps: &Steps) {
     let faulty = &mut FaultyCluster::start(rng, steps, 3, |_, _| {});
 
     let count = faulty.rng.between(2, LEASES_MAX).cast_signed();
@@ -40,6 +40,10 @@ pub(super) fn run(rng: Rng, steps: &mut Steps) {
     let mut renewals = Vec::new();
 
     for _ in 0..STEPS {
+        if !faulty.keeps_next_step() {
+            continue;
+        }
+
         if faulty.rng.chance_permille(400) {
             // A client that has lost its connection renews all its leases at once.
             for _ in 0..*faulty.rng.pick(&[1, 1, leases.len()]) {

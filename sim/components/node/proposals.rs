@@ -2,14 +2,15 @@
 //!
 //! A case begins with proposals in flight on every member, so the first faults already meet them.
 
+use norn_harness::rng::Rng;
+
 use super::Steps;
 use super::faults::FaultyCluster;
 use super::writes::Writes;
-use crate::rng::Rng;
 
 const STEPS: usize = 80;
 
-pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
+pub(super) fn run(mut rng: Rng, steps: &Steps) {
     let size = *rng.pick(&[3, 3, 3, 5]);
     let faulty = &mut FaultyCluster::start(rng, steps, size, |_, _| {});
 
@@ -19,6 +20,10 @@ pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
     }
 
     for _ in 0..STEPS {
+        if !faulty.keeps_next_step() {
+            continue;
+        }
+
         writes.step(faulty);
     }
     writes.check(faulty);

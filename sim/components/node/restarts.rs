@@ -4,6 +4,7 @@
 //! on copies of its disk, each with one kind of damage that is aimed at a record or a file. The
 //! model is the running member: a start either refuses, or has all that this one has promised.
 
+use norn_harness::rng::Rng;
 use norn_node::{Config, Host, Method, Node, NodeInput};
 use norn_storage::wal::{Record, RecordKind, Wal};
 use norn_storage::{Disk as _, DiskOp, DiskRead as _, FileName, MemDisk};
@@ -13,7 +14,6 @@ use super::faults::{FaultyCluster, Step, TICK_MS};
 use super::test_cluster::{NodeOutputs, put_request};
 use super::writes::Writes;
 use crate::machine::damage::remove_store;
-use crate::rng::Rng;
 
 const STEPS: usize = 40;
 const STARTS: usize = 10;
@@ -58,7 +58,7 @@ const DAMAGES: [(Damage, &str); 14] = [
     (Damage::RemoveStore, "remove the store"),
 ];
 
-pub(super) fn run(rng: Rng, steps: &mut Steps) {
+pub(super) fn run(rng: Rng, steps: &Steps) {
     let faulty = &mut FaultyCluster::start(rng, steps, 3, |_, _| {});
     // The member must stay in the cluster, and no alarm may refuse the last write.
     faulty.leave_out(Step::ChangeMembership);
@@ -69,6 +69,10 @@ pub(super) fn run(rng: Rng, steps: &mut Steps) {
 
     let oldest = faulty.cluster.disks[&member].snapshot_image();
     for _ in 0..STEPS {
+        if !faulty.keeps_next_step() {
+            continue;
+        }
+
         writes.step(faulty);
     }
     writes.check(faulty);
@@ -88,6 +92,10 @@ pub(super) fn run(rng: Rng, steps: &mut Steps) {
     let peer = faulty.cluster.disks[&faulty.members[1]].snapshot_image();
     let foreign = [oldest, earlier, peer];
     for _ in 0..STARTS {
+        if !faulty.keeps_next_step() {
+            continue;
+        }
+
         let (damage, name) = *faulty.rng.pick(&DAMAGES);
         let draw = faulty.rng.next();
         faulty.steps.record(name, draw % 1_000);

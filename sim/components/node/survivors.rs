@@ -3,6 +3,8 @@
 //! A case begins with diverged logs. Each server then keeps its log, loses it, or does not respond.
 //! The model is Raft's rule for elections: a log that would lose one may lack committed entries.
 
+use norn_harness::rng::Rng;
+
 use norn_membership::{
     Activity, Data, Directory, EpochStart, Member, Mode, Position, Remedy, Server, Situation, Step,
     Verdict, advise, decide,
@@ -10,7 +12,6 @@ use norn_membership::{
 
 use super::Steps;
 use crate::components::raft::diverged::{self, DurableLog};
-use crate::rng::Rng;
 
 const CLUSTER: u64 = 0xc1;
 const RECOVERED_CLUSTER: u64 = 0xc2;
@@ -23,7 +24,7 @@ struct Disaster {
     servers: Vec<Server>,
 }
 
-pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
+pub(super) fn run(mut rng: Rng, steps: &Steps) {
     let disaster = Disaster::draw(&mut rng, steps);
     disaster.check_advice();
 
@@ -40,7 +41,7 @@ pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
 }
 
 impl Disaster {
-    fn draw(rng: &mut Rng, steps: &mut Steps) -> Disaster {
+    fn draw(rng: &mut Rng, steps: &Steps) -> Disaster {
         let size = *rng.pick(&[3, 5, 5]);
         let logs = diverged::draw_logs(rng, size);
 

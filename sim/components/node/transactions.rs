@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use norn_harness::rng::Rng;
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_proto::mvccpb::KeyValue;
@@ -17,7 +18,6 @@ use prost::Message as _;
 
 use super::faults::{Call, FaultyCluster, Outcome};
 use super::key_history::{self, KeyHistory};
-use crate::rng::Rng;
 
 const OPERATIONS_MAX: u64 = 4;
 const MARKERS: Range<&str> = "marker-".."marker.";

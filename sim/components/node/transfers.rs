@@ -8,11 +8,11 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use norn_harness::rng::Rng;
 use norn_storage::revlog::{ReceiverHost, ResendBuffer, TransferRefusal, receive_segments};
 use norn_storage::{Disk as _, DiskOp, DiskRead as _, FileName, MemDisk};
 
 use super::Steps;
-use crate::rng::Rng;
 
 const DIR: &str = "received";
 /// Requests after which a case injects no more faults.
@@ -58,7 +58,7 @@ struct Request {
     has_flipped: bool,
 }
 
-pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
+pub(super) fn run(mut rng: Rng, steps: &Steps) {
     // The sender's window must be smaller than the transfer, or it would send everything again.
     let _knobs = norn_knobs::randomize(rng.next(), u8::MAX);
     let mut transfer = Transfer::new(rng);
@@ -182,7 +182,7 @@ impl Transfer {
     }
 
     /// What happens to the receiver's files between two requests.
-    fn interrupt(&mut self, steps: &mut Steps) {
+    fn interrupt(&mut self, steps: &Steps) {
         if self.request.ends_process && self.rng.chance_permille(300) {
             steps.record("power loss at", self.request.received);
             self.disk.crash(self.rng.next());

@@ -3,6 +3,7 @@
 //! Responses are kept until [`WatchClients::check`], because a case may learn the order of its
 //! writes only at its end.
 
+use norn_harness::rng::Rng;
 use norn_node::{Config, Credentials, NodeInput, StreamId, WatchLimits, WatchPart};
 use norn_proto::etcdserverpb as pb;
 use norn_proto::mvccpb::{Event, KeyValue};
@@ -11,7 +12,6 @@ use prost::Message as _;
 
 use super::faults::{FaultyCluster, Process};
 use super::key_history::{self, KeyHistory, key_and_revision};
-use crate::rng::Rng;
 
 const OPEN_STREAMS_MAX: usize = 3;
 /// The ID in a progress response for a whole stream.

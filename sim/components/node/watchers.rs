@@ -4,6 +4,7 @@
 //! next. In most cases a response takes several parts, so that the other steps meet it halfway.
 
 use bytes::Bytes;
+use norn_harness::rng::Rng;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 
@@ -12,7 +13,6 @@ use super::faults::FaultyCluster;
 use super::key_history::{self, KeyHistory};
 use super::transactions::Operation;
 use super::watch_clients::{self, WatchClients};
-use crate::rng::Rng;
 
 const STEPS: usize = 70;
 
@@ -29,7 +29,7 @@ struct Case<'a> {
     clients: WatchClients,
 }
 
-pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
+pub(super) fn run(mut rng: Rng, steps: &Steps) {
     let size = *rng.pick(&[1, 1, 1, 3]);
     let faulty = FaultyCluster::start(rng, steps, size, |rng, config| {
         watch_clients::draw_limits(rng, config);
@@ -43,6 +43,10 @@ pub(super) fn run(mut rng: Rng, steps: &mut Steps) {
         case.write();
     }
     for _ in 0..STEPS {
+        if !case.faulty.keeps_next_step() {
+            continue;
+        }
+
         case.step();
     }
 

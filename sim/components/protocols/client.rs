@@ -19,9 +19,10 @@ mod watches;
 
 use std::time::Duration;
 
+use norn_harness::rng::Rng;
+
 use self::members::Members;
 use super::Check;
-use crate::rng::Rng;
 
 /// How long background tasks may outlive the client's last handle.
 const CLEANUP_TIME: Duration = Duration::from_secs(30);

@@ -9,9 +9,9 @@ use norn_grpc::call::status::{
     INTERNAL, RESOURCE_EXHAUSTED, UNIMPLEMENTED, percent_decoded, percent_encoded,
 };
 use norn_grpc::call::{Compression, MessageDecoder, message, timeout};
+use norn_harness::rng::Rng;
 
 use super::{Check, draw_bytes, draw_size};
-use crate::rng::Rng;
 
 /// A decoded message, or the status code that ends the call.
 type Decoded = Result<Bytes, u8>;

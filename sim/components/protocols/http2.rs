@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use norn_grpc::keepalive::KeepaliveConfig;
 use norn_grpc::{Backpressure, Connection, Limits, Reason};
+use norn_harness::rng::Rng;
 
 use self::hpack::Fields;
 use self::timers::{Shutdown, Timers};
 use super::Check;
-use crate::rng::Rng;
 
 const STEPS: u64 = 250;
 /// Constants of the RFC. The model has its own, so that a wrong one in the server is noticed.

@@ -1,6 +1,7 @@
 //! The gateway's JSON reader: a generated stream of requests in every spelling that protobuf's JSON
 //! mapping allows, some with a defect. `serde_json` decides what is well-formed.
 
+use norn_harness::rng::Rng;
 use norn_proto::etcdserverpb as pb;
 use norn_server::client_api::http::json::values::JsonSplitter;
 use norn_server::client_api::http::json::{self, MethodTypes};
@@ -8,7 +9,6 @@ use prost::Message as _;
 use serde::de::IgnoredAny;
 
 use super::{Check, draw_size};
-use crate::rng::Rng;
 
 /// Spellings of a value, and the value. `None`: the request must be rejected.
 const NUMBERS: [(&str, Option<i64>); 26] = [

@@ -4,12 +4,11 @@
 //! that a real group can reach, but only after a long series of faults.
 
 use bytes::Bytes;
+use norn_harness::rng::Rng;
 use norn_raft::{
     ConfChangeKind, ConfChangeSingle, ConfChangeV2, Entry, EntryKind, HardState, Index, NodeId,
     Term, codec,
 };
-
-use crate::rng::Rng;
 
 /// All replicas begin with a snapshot of the entry with this index, and with this term.
 pub(super) const FIRST: u64 = 1;

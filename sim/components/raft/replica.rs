@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use norn_harness::rng::mix;
 use norn_raft::{
     ConfState, Config, Entry, EntryKind, HardState, Index, MemStorage, Message, MessageKind,
     NodeId, RawNode, ReadState, Snapshot, Term, codec,
@@ -13,11 +14,11 @@ use norn_storage::wal::{
 use norn_storage::{BatchId, Disk as _, DiskBatch, DiskOp, DiskQueue, FileName, MemDisk};
 
 use super::diverged::{DurableLog, FIRST};
-use crate::rng::mix;
 
 /// A run fills a few segments.
 const WAL_OPTIONS: WalOptions = WalOptions { segment_bytes: 1_024, spare_pieces: 1 };
 const WAL_DIR: &str = "wal";
+const REPORTED_ENTRIES: u64 = 16;
 
 #[derive(Default)]
 pub(super) struct Output {
@@ -128,6 +129,24 @@ impl Replica {
         let config = Config { seed: mix(self.raft.config().seed), ..self.raft.config().clone() };
         *self = Replica::start(config, log, disk, wal, std::mem::take(&mut self.snapshots));
         Ok(())
+    }
+
+    /// The node's state and the terms of its last entries, for a report.
+    pub(super) fn describe_log(&self) -> String {
+        let raft = &self.raft;
+        let last = raft.last_index().0;
+
+        let first = raft.first_index().prev().0.max(last.saturating_sub(REPORTED_ENTRIES));
+        let terms: Vec<u64> =
+            (first..=last).filter_map(|index| Some(raft.term_at(Index(index))?.0)).collect();
+
+        format!(
+            "as {:?} in term {} with commit {}, applied {}, and entries {first} to {last} of terms {terms:?}",
+            raft.role(),
+            raft.term(),
+            raft.committed(),
+            raft.applied(),
+        )
     }
 
     pub(super) fn tick(&mut self) {

@@ -8,13 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use madsim::task::{JoinHandle, spawn_local};
 use madsim::time::{sleep, timeout};
+use norn_harness::rng::Rng;
 use norn_node::Method;
 use norn_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use prost::Message as _;
 
 use super::{Check, SETTLING_TIME, Setup, call, describe};
 use crate::cluster_tier::channel::{Channel, Responses, Rpc, decode};
-use crate::rng::Rng;
 
 const SESSIONS: usize = 4;
 const STEPS: usize = 12;

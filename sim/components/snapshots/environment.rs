@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use norn_harness::rng::Rng;
 use norn_node::{Config, Node};
 use norn_raft::Message;
 use norn_server::platform::runtime::disk::Reader;
@@ -13,7 +14,6 @@ use norn_server::platform::runtime::simulated::{self as world, Environment, Host
 
 use super::MEMBERS;
 use crate::cluster_tier::standalone::{DISK_US, LINK_US, RESEND_US};
-use crate::rng::Rng;
 
 /// A snapshot has several segments, and a member soon removes the start of its WAL.
 const SEGMENT_BYTES: u64 = 4 << 10;

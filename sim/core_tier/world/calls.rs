@@ -2,6 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use norn_harness::record::EventKind;
 use norn_node::{
     CallId, Credentials, EXPORT_IN_PARTS, Error, Method, NodeInput, RangeStream, StreamId,
     StreamStep,
@@ -16,7 +17,6 @@ use crate::checkers::model::users::ROOT;
 use crate::checkers::responses::{CallFailure, Circumstances, Exchange, Path};
 use crate::driver::Cluster as _;
 use crate::driver::calls::{Abilities, Call, CallGenerator, Caller, HistoryWatch, create_watch};
-use crate::event_log::record::EventKind;
 use crate::run_plan::options::Options;
 use crate::workload::rpc::Request;
 use crate::workload::wire;

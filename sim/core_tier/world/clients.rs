@@ -1,14 +1,16 @@
 //! Carries the calls of the [clients](crate::driver::client) and their responses.
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::record::EventKind;
 use norn_node::{CallId, Error, Method, NodeInput};
 use norn_storage::FileName;
 
 use super::exports::Recipient;
 use super::{CallPurpose, PendingCall, ScheduledEvent, World};
 use crate::driver::client::AttemptEnd;
-use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
-use crate::event_log::record::EventKind;
+use crate::event_log::history::{Op, OpRequest, OpResponse, Outcome};
+use crate::event_log::of_node;
 use crate::run_plan::options::HarnessMutant;
 use crate::workload;
 use crate::workload::retries::AttemptError;
@@ -146,7 +148,7 @@ impl World {
     }
 
     pub(super) fn on_reply(&mut self, node: usize, call_id: CallId, result: Result<Bytes, Error>) {
-        self.trace.fold_response(&result);
+        of_node::fold_response(&mut self.trace, &result);
         let waiting = self.waiting.remove(&call_id.0);
         if let Some((_, PendingCall::Generated(call))) = waiting {
             return self.on_generated_reply(call_id.0, call, result);

@@ -1,12 +1,13 @@
 //! Comparison of all members with each other and with the log.
 
 use bytes::Bytes;
+use norn_harness::failure::CheckResult;
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::{CallPurpose, World};
-use crate::event_log::history::{CheckResult, OpRequest};
+use crate::event_log::history::OpRequest;
 use crate::workload;
 
 impl World {

@@ -4,14 +4,15 @@
 //! the others hold all acknowledged writes. The `ruin` profile has no such limit. A member is
 //! replaced only if its WAL is damaged: see `repair.rs` for how it handles any other damage.
 
+use norn_harness::record::EventKind;
+use norn_harness::rng::{Rng, mix};
+
 use norn_storage::{FileName, MisdirectedWrite};
 
 use super::{ScheduledEvent, World};
 use crate::driver::operator::Task;
-use crate::event_log::record::EventKind;
 use crate::machine::damage;
-use crate::machine::disk::sealed_files;
-use crate::rng::{Rng, mix};
+use crate::machine::member_files::sealed_files;
 use crate::run_plan::profile::Profile;
 
 const VOTERS_MIN: usize = 3;

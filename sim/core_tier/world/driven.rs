@@ -3,6 +3,11 @@
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use norn_harness::disruption::Disruption;
+use norn_harness::failure::CheckResult;
+use norn_harness::fault::Direction;
+use norn_harness::fault_log::{MachineFault, OPEN_ENDED};
+use norn_harness::record::EventKind;
 use norn_node::NodeInput;
 use norn_proto::etcdserverpb as pb;
 use norn_storage::MemDisk;
@@ -16,12 +21,8 @@ use crate::driver::operator::{MemberReport, Task};
 use crate::driver::{
     Cluster, MemberStatus, MemberView, every_call, idle, outage, overlap, recovery,
 };
-use crate::event_log::fault_log::{MachineFault, OPEN_ENDED};
-use crate::event_log::history::{CheckResult, OpRequest, Outcome};
-use crate::event_log::record::EventKind;
+use crate::event_log::history::{OpRequest, Outcome};
 use crate::machine::damage;
-use crate::run_plan::disruption::Disruption;
-use crate::run_plan::fault::Direction;
 use crate::run_plan::options::Options;
 use crate::workload::rpc::Request;
 

@@ -4,6 +4,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use norn_harness::failure::Failure;
+use norn_harness::fault_log::MachineFault;
+use norn_harness::rng::mix;
 use norn_node::{Error, ExportPart, NodeInput};
 use norn_raft::Message;
 use norn_storage::revlog::SegmentList;
@@ -11,9 +14,6 @@ use norn_storage::{DiskRead, FileName};
 
 use super::{ScheduledEvent, World};
 use crate::driver::calls::Call;
-use crate::event_log::fault_log::MachineFault;
-use crate::event_log::history::Failure;
-use crate::rng::mix;
 
 /// One reader in this many stalls once during the faults.
 const READERS_PER_STALL: u64 = 4;

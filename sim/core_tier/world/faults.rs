@@ -1,15 +1,16 @@
 //! Injecting faults, and healing them.
 
+use norn_harness::fault::Fault;
+use norn_harness::fault_log::{ClusterFault, MachineFault, OPEN_ENDED};
+use norn_harness::network::Network;
+use norn_harness::record::EventKind;
+use norn_harness::rng::{Rng, mix};
+
 use norn_node::NodeInput;
 
 use super::{ScheduledEvent, World};
 use crate::checkers::invariants::versions::NEWEST;
-use crate::event_log::fault_log::{ClusterFault, MachineFault, OPEN_ENDED};
-use crate::event_log::record::EventKind;
 use crate::machine::CrashPoint;
-use crate::machine::network::Network;
-use crate::rng::{Rng, mix};
-use crate::run_plan::fault::Fault;
 
 /// One in this many pauses hangs the disk instead of the process.
 const PAUSES_PER_HANG: u64 = 4;

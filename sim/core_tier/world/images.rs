@@ -4,11 +4,11 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use norn_harness::disk::SimDisk;
+use norn_harness::failure::Failure;
 use norn_node::{Host, Node};
 
 use super::World;
-use crate::event_log::history::Failure;
-use crate::machine::disk::SimDisk;
 
 /// Maximum number of images per run. Members whose messages are reordered may resend tens of
 /// thousands of them. That makes as many turns, and each image is large.

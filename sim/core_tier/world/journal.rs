@@ -1,11 +1,11 @@
 //! The journal, from which a server writes its audit log, names exactly the changes of each entry.
 
+use norn_harness::failure::{CheckResult, Failure};
 use norn_node::{AppliedCommand, Host, JournalEvent, KeyChange};
 use norn_proto::mvccpb::KeyValue;
 
 use super::World;
 use crate::checkers::model::Model;
-use crate::event_log::history::{CheckResult, Failure};
 
 const INVARIANT: &str = "The journal names exactly the changes of an entry.";
 

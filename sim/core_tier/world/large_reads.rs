@@ -2,10 +2,10 @@
 //! chunks.
 
 use bytes::Bytes;
+use norn_harness::panics;
 use norn_node::{CallId, Error, LargeRange, NodeInput, RangeStep};
 
 use super::{ScheduledEvent, World};
-use crate::machine::panics;
 
 /// Time between two chunks for a fast client, in microseconds: only the server's own delay.
 const PAUSE_US: u64 = 300;

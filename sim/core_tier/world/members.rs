@@ -1,8 +1,14 @@
 //! Member lifecycle: starts, turns, disk completions and crashes.
 
+use norn_harness::clock::Clock;
+use norn_harness::disk::SimDisk;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::panics;
+use norn_harness::record::EventKind;
+use norn_harness::rng::{Rng, mix};
 use norn_node::{
     AutoCompaction, Config, Error, ExportPart, Host, Inspection, Method, NodeEvent, NodeInput,
-    Start,
+    Start, Time,
 };
 use norn_storage::{DiskRead, FileName};
 
@@ -11,14 +17,13 @@ use super::large_reads::LargeRead;
 use super::{PendingCall, QUEUES, ScheduledEvent, World};
 use crate::checkers::invariants::bounds;
 use crate::checkers::invariants::versions::NEWEST;
-use crate::core_tier::member::{Clock, Member, MonitoredOutputs, TurnOutputs};
+use crate::core_tier::member::{Member, MonitoredOutputs, TurnOutputs};
 use crate::driver::client::AttemptEnd;
-use crate::event_log::history::{CheckResult, Failure, Outcome};
-use crate::event_log::record::{EventKind, NodeStatus};
+use crate::event_log::history::Outcome;
+use crate::event_log::of_node::describe_input;
+use crate::event_log::of_node::status_of;
 use crate::machine::CrashPoint;
-use crate::machine::disk::SimDisk;
-use crate::machine::{damage, panics};
-use crate::rng::{Rng, mix};
+use crate::machine::damage;
 use crate::run_plan::options::{
     HarnessMutant, Options, TOKEN_TTL_S, checkpoint_interval_ms, watch_limits,
 };
@@ -56,7 +61,7 @@ impl World {
         let config = member.config.clone();
         let clock = member.clock;
         let reader = disk.clone();
-        let now = clock.time_at(self.now);
+        let now = Time::from_ms(clock.ms_at(self.now));
 
         let ops_before = disk.inner.ops();
         let image_before = disk.inner.snapshot_image();
@@ -281,6 +286,12 @@ impl World {
     /// Runs one turn of a member with these inputs, checks the invariants, and carries out what the
     /// turn has produced. A paused member only queues the inputs.
     pub(super) fn turns(&mut self, node: usize, inputs: Vec<NodeInput>) {
+        self.trace.begin_turn(node, inputs.iter().map(describe_input));
+        self.run_turn(node, inputs);
+        self.trace.end_turn();
+    }
+
+    fn run_turn(&mut self, node: usize, inputs: Vec<NodeInput>) {
         let member = &mut self.members[node];
         let Some(host) = &mut member.host else { return };
         if member.paused_until > self.now {
@@ -294,7 +305,7 @@ impl World {
         let could_read = member.disk.inner.unreadable().is_none();
         let had_exports = host.node().export_count() > 0 || inputs.iter().any(is_export);
 
-        let now = member.clock.time_at(self.now);
+        let now = Time::from_ms(member.clock.ms_at(self.now));
         let mut outputs = TurnOutputs::default();
 
         let monitors = self.monitors.of(node);
@@ -305,6 +316,8 @@ impl World {
             Ok(deadline) => deadline,
             Err(message) => return self.on_panic(node, "in a turn", &message),
         };
+
+        self.trace.add_outputs(outputs.describe());
 
         let has_failed = host.node().has_failed();
         if let Some(file) = member.disk.inner.unreadable()
@@ -323,7 +336,7 @@ impl World {
         let incarnation = member.incarnation;
 
         self.times.observe(self.now, self.raft.model.applied);
-        self.trace.record_status(self.now, node, NodeStatus::from_node(host.node()));
+        self.trace.record_status(self.now, node, status_of(host.node()));
 
         let due_steps = if self.is_healed {
             Vec::new()
@@ -331,10 +344,10 @@ impl World {
             self.rules.observe(self.now, node, incarnation, host.node())
         };
 
-        let stored = member.disk.take_snapshot_completions();
+        let stored = member.disk.take_own_completions();
         let submitted = queued_batches(&member.disk).saturating_sub(batches_before) as u64;
 
-        let wake_at = member.clock.sim_time_of(deadline).max(self.now + WAKE_DELAY_MIN_US);
+        let wake_at = member.clock.sim_time_of(deadline.ms).max(self.now + WAKE_DELAY_MIN_US);
         self.schedule_wake(node, wake_at);
 
         for due in due_steps {
@@ -609,7 +622,10 @@ impl World {
     }
 
     pub(crate) fn fail(&mut self, failure: Failure) {
-        self.failure.get_or_insert(failure);
+        if self.failure.is_none() {
+            self.trace.record_violation(self.now);
+            self.failure = Some(failure);
+        }
     }
 }
 

@@ -1,11 +1,12 @@
 //! Tracks the membership, and starts and stops the machines of members that join and leave.
 
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
+
 use norn_node::{NodeInput, Start};
 
 use super::{ScheduledEvent, World, members};
 use crate::checkers::invariants::versions::NEWEST;
-use crate::event_log::record::EventKind;
-use crate::rng::Rng;
 
 /// Largest number of members.
 const MEMBERS_MAX: usize = 6;

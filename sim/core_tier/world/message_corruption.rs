@@ -3,13 +3,13 @@
 //! decoder must still reject it without panicking.
 
 use bytes::Bytes;
+use norn_harness::failure::Failure;
+use norn_harness::fault::FaultKind;
+use norn_harness::panics;
+use norn_harness::record::EventKind;
 use norn_raft::{Message, codec};
 
 use super::World;
-use crate::event_log::history::Failure;
-use crate::event_log::record::EventKind;
-use crate::machine::panics;
-use crate::run_plan::fault::FaultKind;
 
 /// Maximum number of consecutive bytes that are overwritten.
 const CORRUPT_BYTES_MAX: u64 = 8;

@@ -25,6 +25,14 @@ mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::fault;
+use norn_harness::fault::Fault;
+use norn_harness::fault_log::{ClusterFault, OPEN_ENDED};
+use norn_harness::network::Network;
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
+use norn_harness::trace::Trace;
 use norn_node::{NodeInput, StreamId};
 use norn_raft::Message;
 use norn_storage::{DiskError, DiskQueue, FileName};
@@ -48,18 +56,12 @@ use crate::driver::calls::{Call, CallGenerator, HistoryWatch};
 use crate::driver::client::Client;
 use crate::driver::operator::{self, Task};
 use crate::driver::rules::{ArmedRules, DueStep};
-use crate::event_log::fault_log::{ClusterFault, OPEN_ENDED};
-use crate::event_log::history::{CheckResult, Failure, Op};
-use crate::event_log::record::EventKind;
-use crate::event_log::trace::Trace;
+use crate::event_log::history::Op;
 use crate::event_log::watch_history::WatchHistory;
-use crate::machine::network::Network;
-use crate::rng::Rng;
-use crate::run_plan::fault::Fault;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::reductions::Reductions;
-use crate::run_plan::{fault, rules};
+use crate::run_plan::rules;
 
 const QUEUES: [DiskQueue; 2] = [DiskQueue::Log, DiskQueue::Bulk];
 /// Time between two comparisons of all members.
@@ -325,7 +327,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(options: Options, keeps_records: bool) -> World {
         let mut rng = Rng::new(options.seed ^ 0x0057_6f72_6c64);
-        let network = Network::new(&options, rng.fork(1));
+        let network = Network::new(options.links(), rng.fork(1));
         let mut fault_rng = rng.fork(2);
         let clients =
             (0..options.clients).map(|number| Client::new(number, &options, rng.fork(3))).collect();
@@ -420,7 +422,7 @@ impl World {
             }
         }
 
-        let faults = fault::draw(&self.options.unreduced(), fault_rng);
+        let faults = fault::draw(&self.options.unreduced().fault_plan(), fault_rng);
         let (rules, rule_count) = rules::draw(&self.options, faults.len());
         self.rules = ArmedRules::new(rules);
         self.counts.faults = faults.len() + rule_count;

@@ -3,14 +3,14 @@
 
 use std::mem::discriminant;
 
+use norn_harness::disk::SimDisk;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::{Rng, mix};
 use norn_node::{Node, Time};
 use norn_storage::{Disk as _, DiskBatch, DiskOp};
 
 use super::World;
 use crate::checkers::invariants::state;
-use crate::event_log::history::{CheckResult, Failure};
-use crate::machine::disk::SimDisk;
-use crate::rng::{Rng, mix};
 use crate::run_plan::focus::Focus;
 
 /// The share of first occurrences of a kind of write that are checked, in thousandths, and the

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::record::EventKind;
+use norn_harness::rng::{Rng, mix};
 use norn_node::{CallId, Credentials, EXPORT_IN_PARTS, Host, Method, Node, NodeInput, Reader};
 use norn_storage::scrub::ScrubTarget;
 use norn_storage::{Disk, DiskOp, MemDisk};
 
 use super::{PendingCall, ScheduledEvent, World};
-use crate::event_log::history::{CheckResult, Failure};
-use crate::event_log::record::EventKind;
 use crate::machine::CrashPoint;
-use crate::rng::{Rng, mix};
 
 /// Time between two scrubs of some member.
 pub(super) const SCRUB_INTERVAL_US: u64 = 1_900_000;

@@ -1,6 +1,7 @@
 //! Checks that members return disk space: a leak fails no request in a short run.
 
 use bytes::Bytes;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead as _, FileName};
@@ -9,7 +10,6 @@ use prost::Message as _;
 
 use super::{CallPurpose, World};
 use crate::driver::Cluster;
-use crate::event_log::history::{CheckResult, Failure};
 use crate::run_plan::focus::Focus;
 use crate::workload;
 use crate::workload::rpc::Request;

@@ -1,5 +1,6 @@
 //! Peer traffic: Raft messages and snapshot transfers.
 
+use norn_harness::record::{EventKind, details_of};
 use norn_node::NodeInput;
 use norn_raft::{Message, MessageKind};
 use norn_storage::revlog::TransferId;
@@ -8,7 +9,7 @@ use norn_storage::{DiskError, DiskRead, FileName};
 use super::exports::Export;
 use super::{ScheduledEvent, SnapshotTransfer, World};
 use crate::core_tier::member::Member;
-use crate::event_log::record::EventKind;
+use crate::machine::member_files;
 
 /// Delay of late messages: longer than the half second after which a ReadIndex request is retried.
 const LAG_US: u64 = 700_000;
@@ -35,9 +36,7 @@ impl World {
 
         let copies = if is_blocked { 1 } else { delays.len() as u8 };
         let kind = EventKind::sent(id, from, to, &message, copies);
-        self.trace.record_with_detail(self.now, kind, || {
-            if message.reject { "no".into() } else { String::new() }
-        });
+        self.trace.record_with_detail(self.now, kind, || details_of(&message));
         if is_blocked {
             self.trace.record(self.now, EventKind::Drop { id, is_cut });
             if self.rng.chance_permille(200) {
@@ -121,8 +120,15 @@ impl World {
 
         let Member { disk, config, .. } = &mut self.members[to];
         match export.segments {
-            Some(list) => disk.store_segments(number, &file, &config.rev_dir, &list, export.bytes),
-            None => disk.store_snapshot(number, &file, export.bytes),
+            Some(list) => member_files::store_segments(
+                disk,
+                number,
+                &file,
+                &config.rev_dir,
+                &list,
+                export.bytes,
+            ),
+            None => member_files::store_snapshot(disk, number, &file, export.bytes),
         }
         self.schedule_disk_completions(to);
     }
@@ -142,7 +148,11 @@ impl World {
             for id in names.iter().filter_map(|name| TransferId::of_dir(&store, name)) {
                 if disk.len(&snapshot_file(id.index)) == Ok(None) {
                     self.next_call_id += 1;
-                    self.members[node].disk.remove_segments(self.next_call_id, &id.dir(&store));
+                    member_files::remove_segments(
+                        &mut self.members[node].disk,
+                        self.next_call_id,
+                        &id.dir(&store),
+                    );
                     self.schedule_disk_completions(node);
                 }
             }
@@ -176,7 +186,7 @@ impl World {
         match result {
             // A removal fails too if it is queued behind a write that does not fit.
             Err(DiskError::NoSpace { .. }) if self.members[to].host.is_some() => {
-                self.members[to].disk.remove_partial_snapshot(number);
+                member_files::remove_partial_snapshot(&mut self.members[to].disk, number);
                 if is_transfer {
                     self.remove_unneeded_segments();
                 }

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
+use norn_harness::disk::SimDisk;
+use norn_harness::failure::CheckResult;
 use norn_node::Node;
 use norn_raft::{ConfChangeKind, Entry, EntryKind, Index, codec};
 
 use super::World;
 use crate::core_tier::disaster_recovery;
-use crate::event_log::history::CheckResult;
-use crate::machine::disk::SimDisk;
 use crate::run_plan::focus::Focus;
 
 /// Torn copies that a run starts, and how many of them come from one write.

@@ -1,8 +1,9 @@
 //! Disk read errors. The member must stop, or refuse to start, and name the file. Its machine then
 //! gets a readable disk.
 
+use norn_harness::failure::Failure;
+
 use super::World;
-use crate::event_log::history::Failure;
 
 /// Time until the machine is back.
 const REPAIR_DOWNTIME_US: u64 = 100_000;

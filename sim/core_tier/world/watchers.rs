@@ -3,15 +3,15 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use norn_harness::failure::Failure;
+use norn_harness::record::EventKind;
+use norn_harness::rng::Rng;
 use norn_node::{NodeInput, StreamId, WatchOutput, WatchPart};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::{ScheduledEvent, World};
 use crate::driver::watcher::{self, Reaction, WatchContext, Watcher};
-use crate::event_log::history::Failure;
-use crate::event_log::record::EventKind;
-use crate::rng::Rng;
 use crate::run_plan::options::{HarnessMutant, MANY_WATCHERS};
 
 /// Share of watches that use the stream of another, or of many watchers that do not: one in this

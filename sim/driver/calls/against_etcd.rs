@@ -6,6 +6,8 @@ use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use bytes::Bytes;
+use norn_harness::failure::CheckResult;
+use norn_harness::fault_log::{FaultLog, MachineFault};
 use norn_node::{Credentials, Error};
 use norn_proto::etcdserverpb as pb;
 use norn_tests::command::find_tool;
@@ -21,8 +23,6 @@ use crate::checkers::model::Model;
 use crate::checkers::model::users::ROOT;
 use crate::checkers::responses::{CallFailure, Circumstances, Exchange, Path, ResponseCheck};
 use crate::driver::MemberView;
-use crate::event_log::fault_log::{FaultLog, MachineFault};
-use crate::event_log::history::CheckResult;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 use crate::workload::rpc::Request;

@@ -3,8 +3,8 @@
 //! similar enough to show that it shares too much.
 
 use bytes::Bytes;
+use norn_harness::rng::Rng;
 
-use crate::rng::Rng;
 use crate::run_plan::options::LIMITED_PREFIX;
 use crate::workload::rpc::Request;
 

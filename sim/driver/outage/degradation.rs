@@ -2,9 +2,10 @@
 //! cut off from it. That member must not wait for the faulty one, and the majority must take
 //! writes.
 
+use norn_harness::disruption::Disruption;
+
 use super::{Checked, FOREVER_US, OutageRun, RECOVERY_TIMEOUT_US, violation};
 use crate::driver::Cluster;
-use crate::run_plan::disruption::Disruption;
 use crate::run_plan::outage::Degradation;
 
 /// Election timeouts for which the member is down before the disk fault. With a small

@@ -4,13 +4,13 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use norn_sim::cli::failure_file::SavedFailure;
+use norn_harness::failure_file::SavedFailure;
+use norn_harness::fault::FaultKind;
+use norn_harness::record::EventKind;
+use norn_harness::recording::Recording;
+use norn_harness::tally::EventCounts;
 use norn_sim::cli::runner;
-use norn_sim::event_log::record::EventKind;
-use norn_sim::event_log::recording::Recording;
-use norn_sim::event_log::tally::EventCounts;
 use norn_sim::run_plan::case::Case;
-use norn_sim::run_plan::fault::FaultKind;
 use norn_sim::run_plan::reductions::Reductions;
 use norn_sim::{HarnessMutant, Profile};
 
@@ -42,6 +42,10 @@ fn test_dir(name: &str) -> PathBuf {
     dir
 }
 
+fn saved_case(file: &Path) -> Case {
+    Case::from_flags(&SavedFailure::read(file).unwrap().flags).unwrap()
+}
+
 /// The violated invariant in the output of a run: the text after `FAILED seed N: `.
 fn violated_invariant(output: &Output) -> String {
     let text = combined_output(output);
@@ -60,9 +64,10 @@ fn failure_is_saved_shrunk_replayed_and_reported() {
 
     // Which seed fails first changes with the generator.
     let kept = std::fs::read_dir(dir.join("failures")).unwrap().next().unwrap().unwrap().path();
-    let seed = SavedFailure::read(&kept).unwrap().case().unwrap().seed;
+    let seed = saved_case(&kept).seed;
     assert_output(&swept, 2, &format!("replay: cargo sim run --seed {seed} --bug stale-read"));
     assert_eq!(last_line(&swept), format!("passed {} of {}", seed - 29, seed - 28));
+    assert_output(&swept, 2, "events that led there:");
     assert!(kept.ends_with(format!("core-swarm-{seed}-stale-read.case")));
 
     let kept = kept.to_str().unwrap();
@@ -70,7 +75,7 @@ fn failure_is_saved_shrunk_replayed_and_reported() {
     assert_output(&shrunk, 0, "replay: cargo sim replay small.case");
     assert_eq!(violated_invariant(&shrunk), violated_invariant(&swept));
 
-    let case = SavedFailure::read(&dir.join("small.case")).unwrap().case().unwrap();
+    let case = saved_case(&dir.join("small.case"));
     let asks = case.less.asks.clone().unwrap();
     let faults = case.less.faults.clone().unwrap();
     assert!(asks.len() <= 20 && faults.len() <= 2, "{}", case.command_line());
@@ -91,7 +96,7 @@ fn failure_is_saved_shrunk_replayed_and_reported() {
     let rows: serde_json::Value = serde_json::from_str(rows.unwrap()).unwrap();
     let count = |name: &str| rows[name].as_array().unwrap().len();
     assert!(count("ops") <= asks.len() && count("calls") > 0);
-    assert!(count("messages") > 100 && count("places") > 10);
+    assert!(count("messages") > 100 && count("places") > 10 && count("causes") > 2);
 
     let code = page.split("application/json").next().unwrap_or_default();
     for outside in ["http://", "https://", "src=", "@import"] {
@@ -105,13 +110,13 @@ fn diverging_replay_is_reported() {
     let case = Case { seed: 0, bug: Some(HarnessMutant::StaleRead), ..Case::default() };
     let (mut ran, _) = runner::run_core(&case, false);
     ran.stats.hash ^= 1;
-    SavedFailure::new(&case, &ran, "abc").write(&dir.join("other.case")).unwrap();
+    SavedFailure::new(case.flags(), &ran, "abc").write(&dir.join("other.case")).unwrap();
     assert_output(&run_sim(&["replay", "other.case"], &dir), 5, "NOT THE SAME RUN");
 
     let sound = Case { bug: None, ..case };
     ran.invariant = Some("Water flows down.".to_owned());
-    SavedFailure::new(&sound, &ran, "abc").write(&dir.join("sound.case")).unwrap();
-    assert_output(&run_sim(&["replay", "sound.case"], &dir), 5, "NOT THE SAME RUN");
+    SavedFailure::new(sound.flags(), &ran, "abc").write(&dir.join("sound.case")).unwrap();
+    assert_output(&run_sim(&["replay", "sound.case"], &dir), 0, "This case now passes.");
     assert_output(&run_sim(&["shrink", "sound.case"], &dir), 6, "nothing to shrink");
 
     std::fs::write(dir.join("noise.case"), [7; 300]).unwrap();
@@ -128,6 +133,89 @@ fn sweep_reports_its_seed_counts() {
 
     assert_output(&run_sim(&["sweep", "--seeds", "4..4"], &dir), 6, "no seeds to run");
     assert_output(&run_sim(&["sweep", "--seeds", "0..9", "--time", "0"], &dir), 6, "passed 0 of 0");
+}
+
+#[test]
+fn results_for_ci_have_every_seed_and_its_command() {
+    let dir = test_dir("formats");
+    let sweep = "sweep --seeds 0..2 --members 3 --faults crash --duration 20s --keep-going";
+    let formats = "--format json --junit results.xml";
+
+    for (bug, exit) in [("", 0), ("--bug disk-forgotten", 2)] {
+        let line = format!("{sweep} {formats} {bug}");
+        let swept = run_sim(&line.split_whitespace().collect::<Vec<_>>(), &dir);
+        assert_eq!(swept.status.success(), exit == 0, "{}", combined_output(&swept));
+
+        let lines = serde_json::Deserializer::from_slice(&swept.stdout).into_iter();
+        let results: Vec<serde_json::Value> = lines.map(Result::unwrap).collect();
+        assert_eq!(results.len(), 2);
+
+        let junit = std::fs::read_to_string(dir.join("results.xml")).unwrap();
+        assert_eq!(junit.matches("<testcase ").count(), 2, "{junit}");
+        assert_eq!(junit.contains("<failure "), exit != 0, "{junit}");
+
+        for result in &results {
+            let command = result["command"].as_str().unwrap();
+            assert!(junit.contains(command), "{junit}");
+
+            let words: Vec<_> = command.split(' ').skip(2).chain(["--quiet"]).collect();
+            let repeated = run_sim(&words, &dir);
+            assert_eq!(repeated.status.success(), result["result"] == "passed");
+            assert!(combined_output(&repeated).contains(result["trace"].as_str().unwrap()));
+        }
+    }
+
+    assert_output(&run_sim(&["sweep", "--junit", "absent/x.xml"], &dir), 6, "absent/x.xml");
+}
+
+#[test]
+fn scenario_has_its_members_its_duration_and_only_its_faults() {
+    let flags = "--seed 3 --members 5 --faults partition,clock-skew --duration 1m";
+    let flags: Vec<String> = flags.split(' ').map(str::to_owned).collect();
+    let case = Case::from_flags(&flags).unwrap();
+    assert!(case.options().drift_ppm > 0);
+
+    let (ran, recording) = runner::run_core(&case, true);
+    assert_eq!(ran.invariant, None, "{}", ran.text);
+
+    let mut started = 0;
+    let mut last_fault_us = 0;
+    for record in recording.unwrap().records {
+        match record.what {
+            EventKind::Start { .. } => started += 1,
+            EventKind::Heal => assert_eq!(record.at, 60_000_000),
+            EventKind::Fault { kind, .. } => {
+                assert_eq!(kind, FaultKind::Partition);
+                last_fault_us = record.at;
+            }
+            _ => {}
+        }
+    }
+    assert_eq!(started, 5);
+    assert!(last_fault_us > 45_000_000, "{last_fault_us}");
+}
+
+/// These are a Raft-only run, a run of the revision log, and one of the node's subsystems.
+#[test]
+fn small_simulation_has_a_trace_and_a_diagram() {
+    let dir = test_dir("small");
+
+    for (number, event) in [(0, "MsgApp"), (32, "write after entry"), (44, "MsgApp")] {
+        let trace_of = |less: String| {
+            let ran = run_sim(&["run", "--seed", "1", "--less", &less, "--trace", "trace"], &dir);
+            assert_output(&ran, 0, &format!("small simulation {number} "));
+            std::fs::read_to_string(dir.join("trace")).unwrap()
+        };
+
+        let whole = trace_of(format!("run={number}"));
+        assert!(whole.contains(event), "{whole}");
+        assert_ne!(trace_of(format!("run={number}:steps=")), whole);
+
+        let less = format!("run={number}");
+        run_sim(&["report", "--seed", "1", "--less", &less, "--out", "page.html"], &dir);
+        let page = std::fs::read_to_string(dir.join("page.html")).unwrap();
+        assert!(page.contains(r#""step""#) && page.contains("the small simulation of"));
+    }
 }
 
 #[test]

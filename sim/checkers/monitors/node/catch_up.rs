@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::failure::CheckResult;
 use norn_node::{NodeEvent, NodeInput, NodeOutput, Reader};
 use norn_raft::{Index, ProgressState, Term};
 use norn_storage::{Completion, DiskOp, DiskQueue};
 
 use super::Turn;
-use crate::event_log::history::CheckResult;
 
 /// The bytes of its WAL that a leader retains with the smallest value of the knob.
 const RETAINED_BYTES_MIN: u64 = 50_000;

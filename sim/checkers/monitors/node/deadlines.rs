@@ -1,10 +1,11 @@
 //! A write ends at the member's request timeout, and does not time out before.
 //! docs/reference/guarantees.md, Availability.
 
+use norn_harness::failure::CheckResult;
+
 use norn_node::{Error, Method, Reader};
 
 use super::Turn;
-use crate::event_log::history::CheckResult;
 
 /// Time by which a write may outlast its timeout, because it may wait for a prefetch before it is
 /// proposed.

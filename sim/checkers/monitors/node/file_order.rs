@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use norn_storage::{DiskBatch, DiskOp, FileName};
+use norn_harness::failure::CheckResult;
 
-use crate::event_log::history::CheckResult;
+use norn_storage::{DiskBatch, DiskOp, FileName};
 
 #[derive(Default)]
 pub(super) struct Monitor {

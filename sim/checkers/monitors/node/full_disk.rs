@@ -1,9 +1,9 @@
 //! A copy of a segment does not wait for space, because only the collector can free any. It is
 //! retried once, with the space of the spare WAL segment. docs/internals/failover.md.
 
-use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, FileName};
+use norn_harness::failure::CheckResult;
 
-use crate::event_log::history::CheckResult;
+use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, FileName};
 
 #[derive(Default)]
 pub(super) struct Monitor {

@@ -1,11 +1,12 @@
 //! Nothing waits for unrelated traffic: a leader that has nothing in flight has nothing overdue.
 //! docs/reference/guarantees.md, Availability.
 
+use norn_harness::failure::CheckResult;
+
 use norn_node::Reader;
 
 use super::Turn;
 use crate::checkers::monitors::raft::Moment;
-use crate::event_log::history::CheckResult;
 
 /// How long an idle leader may have overdue work: three times the interval of lease scans, and of
 /// the retries of a read index.

@@ -1,11 +1,11 @@
 //! A checkpoint does not shorten a lease. docs/reference/guarantees.md: a lease never expires
 //! early.
 
+use norn_harness::failure::CheckResult;
 use norn_node::{Command, Reader, Time};
 use norn_raft::{Entry, Index, Message};
 
 use super::Turn;
-use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {

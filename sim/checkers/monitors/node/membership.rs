@@ -3,10 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::failure::CheckResult;
 use norn_node::{Node, Reader};
 use norn_raft::{Index, Term};
-
-use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {

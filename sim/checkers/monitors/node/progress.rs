@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use norn_harness::failure::CheckResult;
 use norn_node::{Reader, StreamId};
 use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
 
 use super::Turn;
-use crate::event_log::history::CheckResult;
 
 /// Progress intervals for which a stream may stay silent. One is not enough: an interval with
 /// events has no notification, and each is rounded up to ticks and has jitter.

@@ -1,12 +1,12 @@
 //! A member refuses the calls that it must refuse, and does not refuse a safe membership change.
 //! docs/reference/flags.md, and etcd's rules for learners.
 
+use norn_harness::failure::CheckResult;
 use norn_node::{Error, Method, Node, Reader};
 use norn_proto::etcdserverpb as pb;
 
 use super::Turn;
 use super::calls::Call;
-use crate::event_log::history::CheckResult;
 
 /// Whether `--strict-reconfig-check` forbids the call: no quorum of the new voters has started.
 /// `None` if the call is malformed or does not change the voters.

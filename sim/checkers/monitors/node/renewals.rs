@@ -2,12 +2,12 @@
 //! and a new leader extends every lease by a whole one. docs/internals/failover.md has the
 //! argument.
 
+use norn_harness::failure::CheckResult;
 use norn_node::{Method, Reader, Time};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::Turn;
-use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {

@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
+use norn_harness::failure::CheckResult;
+
 use norn_node::{AutoCompaction, Limits, Reader};
 
 use super::Turn;
 use crate::checkers::monitors::raft::Moment;
-use crate::event_log::history::CheckResult;
 
 /// Multiples of `--snapshot-count` after which a checkpoint is overdue. A busy member may delay one
 /// by up to ten times that count.

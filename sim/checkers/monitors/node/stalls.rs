@@ -1,10 +1,11 @@
 //! A member rejects its clients when it cannot apply, and only then. docs/internals/failover.md.
 
+use norn_harness::failure::CheckResult;
+
 use norn_node::Reader;
 
 use super::Turn;
 use crate::checkers::monitors::raft::Moment;
-use crate::event_log::history::CheckResult;
 
 /// Election timeouts for which clients wait for a disk that is not full.
 const STALL_TIMEOUTS: u64 = 3;

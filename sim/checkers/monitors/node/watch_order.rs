@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::failure::CheckResult;
 use norn_node::StreamId;
 use norn_proto::etcdserverpb as pb;
 
-use crate::event_log::history::CheckResult;
 use crate::event_log::watch_history::header_revision;
 
 /// The distance in revisions from which a watcher may be passed.

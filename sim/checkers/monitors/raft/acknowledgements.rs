@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::failure::CheckResult;
 use norn_raft::MessageKind::{App, AppResp, Snap};
 use norn_raft::{Index, Term};
 
 use super::Turn;
-use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use norn_harness::failure::CheckResult;
 use norn_raft::MessageKind::{
     Heartbeat, HeartbeatResp, PreVote, PreVoteResp, TimeoutNow, Vote, VoteResp,
 };
 use norn_raft::{Message, MessageKind, NodeId, Role, Term};
 
 use super::{Moment, TICK_SLACK, Turn};
-use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {
@@ -63,6 +63,7 @@ impl Monitor {
             self.heard = Some(turn.at);
         }
 
+        check_membership_is_known(turn)?;
         self.check_progress(turn)?;
         self.check_timeout(turn)
     }
@@ -148,4 +149,23 @@ impl Monitor {
         );
         Ok(())
     }
+}
+
+/// A member that has not applied a membership would count the votes of the wrong voters.
+fn check_membership_is_known(turn: &Turn<'_>) -> CheckResult {
+    let before = turn.before.status;
+
+    // A pre-candidate has begun its campaign in an earlier turn.
+    let is_new_candidate = turn.raft.term() > before.hard_state.term
+        && matches!(turn.raft.role(), Role::Candidate | Role::Leader)
+        && before.role != Role::PreCandidate;
+    let has_begun = is_new_candidate || turn.sent(PreVote).next().is_some();
+
+    let pending = turn.before.pending_membership;
+    demand!(
+        !has_begun || pending.is_none() || pending != turn.after.pending_membership,
+        "A member with an unapplied membership change or a pending snapshot does not campaign.",
+        "index {pending:?} is pending"
+    );
+    Ok(())
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::failure::CheckResult;
 use norn_raft::MessageKind::{AppResp, Heartbeat, HeartbeatResp};
 use norn_raft::NodeId;
 
 use super::{Moment, Turn};
-use crate::event_log::history::CheckResult;
 
 /// Number of heartbeat intervals over which the rate is checked. A single interval is known only to
 /// within a tick.

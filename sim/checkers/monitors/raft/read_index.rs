@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use norn_harness::failure::CheckResult;
 use norn_raft::MessageKind::{Heartbeat, HeartbeatResp, ReadIndex, ReadIndexResp};
 use norn_raft::{Index, Message, NodeId, Term};
 
 use super::{Moment, Turn};
-use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::failure::CheckResult;
 use norn_raft::MessageKind::{App, AppResp, Heartbeat};
 use norn_raft::{Index, Message, NodeId, RawNode};
 
 use super::{Turn, quorum_value};
-use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use norn_harness::failure::CheckResult;
 use norn_raft::MessageKind::{App, PreVote, PreVoteResp, Snap, Vote, VoteResp};
 use norn_raft::{MessageKind, NodeId, Term};
 
 use super::Turn;
-use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use madsim::time::sleep;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
 use norn_storage::MemDisk;
 
@@ -10,7 +11,6 @@ use super::follower::reports_split;
 use super::site::{POLL_INTERVAL, REACTION_TIME, Site, entry};
 use super::tools::{self, Tool};
 use crate::cluster_tier::auto::deployment::{Entry, Spec};
-use crate::event_log::history::{CheckResult, Failure};
 
 /// A copy detects its original only if that accepts a connection within 300 ms.
 const TIMELY_LINK_DELAY: Duration = Duration::from_millis(140);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::time::sleep;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_membership::{Advice, Remedy};
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
@@ -16,7 +17,6 @@ use super::site::{REACTION_TIME, Site};
 use super::tools::{self, Tool};
 use crate::cluster_tier::auto::deployment::{Deployment, Pod};
 use crate::cluster_tier::auto::operator::call;
-use crate::event_log::history::{CheckResult, Failure};
 
 /// Time between two looks at the advice.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,6 +1,7 @@
 //! Accidents after which the copies of the data hold different histories.
 
 use madsim::time::sleep;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_membership::Remedy;
 use norn_server::platform::runtime::simulated::{self as world, Host};
 
@@ -9,7 +10,6 @@ use super::follower::{recover_from, recover_in_place};
 use super::recoveries::any_tool;
 use super::site::{POLL_INTERVAL, REACTION_TIME, Site};
 use super::tools::{self, Tool};
-use crate::event_log::history::{CheckResult, Failure};
 
 /// So many entries make one copy clearly newer than another.
 const LEAD_ENTRIES: u64 = 10;

@@ -1,11 +1,12 @@
 //! Mistakes in `--initial-cluster`, and in what the members of one list start from.
 
+use norn_harness::failure::CheckResult;
+
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
 
 use super::site::{Site, entry};
 use super::tools::{self, Tool};
 use crate::cluster_tier::auto::deployment::Spec;
-use crate::event_log::history::CheckResult;
 
 const ONE_ENTRY_EACH: &str = "Servers that take one entry for theirs start no cluster.";
 const STOPS: &str = "A wiped member that its old leader reaches stops serving.";

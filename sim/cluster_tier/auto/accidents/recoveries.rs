@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use madsim::time::sleep;
+use norn_harness::failure::CheckResult;
 use norn_server::platform::runtime::simulated::{self as world, Host};
 
 use super::follower::{check_writes, recover_in_place};
 use super::site::Site;
 use super::tools::Tool;
-use crate::event_log::history::CheckResult;
 
 /// An outage that outlasts every timeout of a member.
 const LONG_OUTAGE: Duration = Duration::from_secs(15);

@@ -5,14 +5,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use madsim::time::sleep;
+use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::rng::Rng;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
 use norn_storage::MemDisk;
 
 use crate::cluster_tier::auto::deployment::{
     Deployment, Entry, Installation, Spec, Status, Volume,
 };
-use crate::event_log::history::{CheckResult, Failure};
-use crate::rng::Rng;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time in which the members do what they need no operator for. It covers a few dial timeouts.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use madsim::time::timeout;
 use norn_files::DataDirPaths;
+use norn_harness::failure::Failure;
 use norn_membership::{Advice, first_revision};
 use norn_server::platform::runtime::net::{Stream, address};
 use norn_server::platform::runtime::simulated::Host;
@@ -21,7 +22,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::cluster_tier::auto::deployment::Entry;
 use crate::cluster_tier::backups::copy_to_disk;
 use crate::cluster_tier::channel::CLIENT_PORT;
-use crate::event_log::history::Failure;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 

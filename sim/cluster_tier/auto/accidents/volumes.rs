@@ -1,9 +1,10 @@
 //! Volumes that are mounted late, that return, and that are lost.
 
+use norn_harness::failure::{CheckResult, Failure};
+
 use norn_server::platform::runtime::simulated::{self as world, Host};
 
 use super::site::{Site, Unmounted};
-use crate::event_log::history::{CheckResult, Failure};
 
 const FINDS_ITS_DATA: &str = "A member whose volume is mounted late starts on it, as itself.";
 

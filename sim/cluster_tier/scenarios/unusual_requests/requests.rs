@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use norn_harness::rng::Rng;
+
 use super::Response;
-use crate::rng::Rng;
 
 type Headers = &'static [(&'static str, &'static str)];
 

@@ -7,6 +7,7 @@ use norn_client::method::Idempotency;
 use norn_client::{Client, Error, EtcdError};
 use norn_grpc::Reason;
 use norn_grpc::call::{message, timeout};
+use norn_harness::rng::Rng;
 use prost::Message as _;
 
 use super::executor::Task;
@@ -15,7 +16,6 @@ use super::members::{Call, Members, PASSWORD, USER};
 use super::operations::{self, FORWARDED_TOKEN, Operation, REQUEST_BYTES_MAX};
 use super::pace::{Pace, RETRY_DELAY_MAX};
 use crate::components::protocols::Check;
-use crate::rng::Rng;
 
 const RESPONSE_BYTES_MAX: usize = 100;
 const AUTH_RETRIES_MAX: u32 = 100;

@@ -12,12 +12,12 @@ use norn_grpc::call::{Compression, MessageDecoder, message};
 use norn_grpc::frame::{self, FrameDecoder};
 use norn_grpc::keepalive::KeepaliveConfig;
 use norn_grpc::{Connection, Inbound, Limits, RequestHead};
+use norn_harness::rng::Rng;
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
 use super::executor::{Executor, Pipe, Port, Task, authority};
 use crate::components::protocols::{Check, draw_size};
-use crate::rng::Rng;
 
 /// More rounds of polling at one instant are a busy loop.
 const ROUNDS_MAX: usize = 1_000;

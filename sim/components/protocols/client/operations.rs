@@ -7,10 +7,9 @@ use http::HeaderValue;
 use http::uri::PathAndQuery;
 use norn_client::method::Idempotency::{self, Idempotent, NonIdempotent, ReadOnly};
 use norn_client::{Client, Error, Keys, RelayedCall, prefix};
+use norn_harness::rng::Rng;
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
-
-use crate::rng::Rng;
 
 /// The client's limit on a request.
 pub(super) const REQUEST_BYTES_MAX: usize = 70_000;

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use norn_client::{Client, Error, EtcdError, ResumedWatch};
+use norn_harness::rng::mix;
 use norn_proto::{etcdserverpb as pb, mvccpb};
 use pb::watch_request::RequestUnion;
 
@@ -13,7 +14,6 @@ use super::failures::{DENIED, EXPIRED_TOKEN, NO_LEADER, UNAVAILABLE};
 use super::members::{Call, Members, PASSWORD, USER, header};
 use super::pace::{Pace, RETRY_DELAY_MAX};
 use crate::components::protocols::Check;
-use crate::rng::mix;
 
 /// The store's revision when the watch is created.
 const FIRST_REVISION: i64 = 10;

@@ -1,11 +1,11 @@
 //! The server's side of the API: handlers, the memory budget and the socket.
 
 use norn_grpc::{Backpressure, Inbound, Reason};
+use norn_harness::rng::Rng;
 
 use super::hpack::{Fields, field};
 use super::{Control, Ending, Episode, PAYLOAD_MAX, Stream};
 use crate::components::protocols::{Check, draw_bytes, draw_size};
-use crate::rng::Rng;
 
 fn borrowed(fields: &Fields) -> Vec<(&[u8], &[u8])> {
     fields.iter().map(|(name, value)| (&name[..], &value[..])).collect()

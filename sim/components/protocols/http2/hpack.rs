@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::LazyLock;
 
 use loona_hpack::huffman::HuffmanDecoder;
+use norn_harness::rng::Rng;
 
 use crate::components::protocols::draw_size;
-use crate::rng::Rng;
 
 pub(super) type Field = (Vec<u8>, Vec<u8>);
 pub(super) type Fields = Vec<Field>;

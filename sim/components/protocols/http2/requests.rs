@@ -2,12 +2,12 @@
 
 use norn_grpc::frame::{CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PADDED, PRIORITIZED};
 use norn_grpc::{Backpressure, Reason};
+use norn_harness::rng::Rng;
 
 use super::hpack::{self, Fields, field};
 use super::timers::Shutdown;
 use super::{Episode, PAYLOAD_MAX, Stream};
 use crate::components::protocols::{Check, draw_bytes, draw_size};
-use crate::rng::Rng;
 
 /// While streams are refused: the limit on an incomplete header block, and on a stream's unread
 /// data.

@@ -2,6 +2,7 @@
 //! happens unless the test drives it. The simulator's small simulations use it too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use norn_node::{
@@ -41,7 +42,23 @@ pub(crate) struct TestCluster {
     pub network: VecDeque<Message>,
     /// The members whose turn is delayed, each with the inputs that wait for it.
     pub delayed_turns: BTreeMap<u64, Vec<NodeInput>>,
+    /// Is told what each member does, for the simulator's traces.
+    pub observer: Option<Observer>,
     next_call_id: u64,
+}
+
+pub(crate) type Observer = Rc<dyn Fn(u64, Observed<'_>)>;
+
+#[allow(dead_code, reason = "only the simulator reads the fields")]
+pub(crate) enum Observed<'a> {
+    Start,
+    Crash,
+    /// A turn begins.
+    Inputs(&'a [NodeInput]),
+    Turn {
+        after: &'a Node<MemDisk>,
+        sent: &'a [Message],
+    },
 }
 
 pub(crate) struct RunningNode {
@@ -136,6 +153,7 @@ impl TestCluster {
             credentials: Credentials::None,
             network: VecDeque::new(),
             delayed_turns: BTreeMap::new(),
+            observer: None,
             next_call_id: 0,
         };
 
@@ -157,7 +175,15 @@ impl TestCluster {
         self.start(id);
     }
 
+    fn observe(&self, id: u64, event: Observed<'_>) {
+        if let Some(observer) = &self.observer {
+            observer(id, event);
+        }
+    }
+
     pub(crate) fn start(&mut self, id: u64) {
+        self.observe(id, Observed::Start);
+
         let mut disk = self.disks[&id].clone();
         let config = self.configs.get_mut(&id).unwrap();
         config.seed += 1 << 32;
@@ -171,6 +197,7 @@ impl TestCluster {
 
     /// Simulates a power loss. `seed` decides how much unsynced data survives.
     pub(crate) fn crash(&mut self, id: u64, seed: u64) {
+        self.observe(id, Observed::Crash);
         self.nodes.remove(&id);
         self.disks.get_mut(&id).unwrap().crash(seed);
     }
@@ -192,10 +219,14 @@ impl TestCluster {
             _ => None,
         };
 
+        self.observe(id, Observed::Inputs(&inputs));
+
         let running = self.nodes.get_mut(&id).unwrap();
         running.outputs.expired = inputs.iter().filter_map(expired_call).collect();
         running.host.run_turn(self.now, inputs, &mut running.outputs);
 
+        let sent = &self.nodes[&id].outputs.sent;
+        self.observe(id, Observed::Turn { after: self.node(id), sent });
         self.collect_outputs(id);
     }
 

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 /// Names the first field in which two values differ, and shows it for both.
-pub(crate) fn first_difference(actual: &impl Debug, expected: &impl Debug) -> String {
+pub fn first_difference(actual: &impl Debug, expected: &impl Debug) -> String {
     let actual = format!("{actual:#?}");
     let expected = format!("{expected:#?}");
     let actual: Vec<_> = actual.lines().collect();
@@ -18,6 +18,28 @@ pub(crate) fn first_difference(actual: &impl Debug, expected: &impl Debug) -> St
         "first difference in {}\n  actual:   {actual}\n  expected: {expected}",
         if path.is_empty() { "the result" } else { &path }
     )
+}
+
+/// Lists the fields that differ between two states of a struct that has no lists.
+pub fn changed_fields(before: &impl Debug, after: &impl Debug) -> String {
+    let before = format!("{before:?}");
+    let after = format!("{after:?}");
+
+    let changed = fields(&before).zip(fields(&after)).filter(|(old, new)| old != new);
+    let changed: Vec<_> =
+        changed.map(|((name, old), (_, new))| format!("{name} {old} -> {new}")).collect();
+
+    if changed.is_empty() { "nothing".to_owned() } else { changed.join(", ") }
+}
+
+/// The names and values of the innermost fields in the `Debug` form of a struct.
+fn fields(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    let pairs = text.split([',', '{', '}']).filter_map(|field| field.trim().split_once(": "));
+
+    // The value of a newtype stands between its parentheses.
+    pairs.map(|(name, value)| {
+        (name, value.trim_end_matches(')').rsplit('(').next().unwrap_or(value))
+    })
 }
 
 /// The fields and lists that are still open after these lines, as in `.kvs[1]`.
@@ -63,25 +85,32 @@ fn item_at(lines: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use norn_proto::etcdserverpb::RangeResponse;
-    use norn_proto::mvccpb::KeyValue;
+    use norn_raft::{Entry, Index, Message, Term};
 
     use super::*;
 
-    fn response(versions: &[i64]) -> RangeResponse {
-        let kvs = versions.iter().map(|&version| KeyValue { version, ..Default::default() });
-        RangeResponse { kvs: kvs.collect(), ..Default::default() }
+    fn response(terms: &[u64]) -> Message {
+        let entries = terms.iter().map(|&term| Entry { term: Term(term), ..Entry::default() });
+        Message { entries: entries.collect(), ..Message::default() }
+    }
+
+    #[test]
+    fn names_only_the_fields_that_have_changed() {
+        let before = Message { term: Term(1), commit: Index(4), ..Message::default() };
+        let after = Message { commit: Index(6), reject: true, ..before.clone() };
+
+        assert_eq!(changed_fields(&before, &after), "commit 4 -> 6, reject false -> true");
+        assert_eq!(changed_fields(&before, &before), "nothing");
     }
 
     #[test]
     fn names_the_field_or_the_missing_item() {
-        assert_eq!(
-            first_difference(&response(&[1, 2, 3]), &response(&[1, 5, 4])),
-            "first difference in .kvs[1]\n  actual:   version: 2\n  expected: version: 5"
-        );
+        let other = first_difference(&response(&[1, 2, 3]), &response(&[1, 5, 4]));
+        assert!(other.starts_with("first difference in .entries[1]"), "{other}");
+
         let shorter = first_difference(&response(&[1]), &response(&[1, 2]));
         assert!(
-            shorter.contains(".kvs[1]\n  actual:   nothing more\n  expected: KeyValue {"),
+            shorter.contains(".entries[1]\n  actual:   nothing more\n  expected: Entry {"),
             "{shorter}"
         );
     }

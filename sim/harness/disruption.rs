@@ -1,9 +1,9 @@
 //! What can be done to a single member. Rules and outages draw from the same list.
 
-use crate::run_plan::fault::Direction;
+use crate::fault::Direction;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Disruption {
+pub enum Disruption {
     Kill,
     PowerLoss,
     Pause,
@@ -28,7 +28,7 @@ pub(crate) enum Disruption {
 impl Disruption {
     /// The disruptions that a majority must work around for as long as they last. A member that is
     /// merely slow may keep leading, and slow its followers down.
-    pub(crate) const MASKED: [Disruption; 11] = [
+    pub const MASKED: [Disruption; 11] = [
         Disruption::Kill,
         Disruption::PowerLoss,
         Disruption::Pause,
@@ -42,10 +42,10 @@ impl Disruption {
         Disruption::LoseAppends,
     ];
 
-    pub(crate) const SLOWING: [Disruption; 2] = [Disruption::Lag, Disruption::HangBackgroundWrites];
+    pub const SLOWING: [Disruption; 2] = [Disruption::Lag, Disruption::HangBackgroundWrites];
 
     /// Whether the member gets no message from the leader.
-    pub(crate) fn is_unreachable(self) -> bool {
+    pub fn is_unreachable(self) -> bool {
         !matches!(
             self,
             Disruption::HangDisk

@@ -352,7 +352,7 @@ class Timeline {
   marks() {
     const { run, g, colour } = this, [from, to] = this.view;
     const markers = { "power off": "▼", killed: "✖", ended: "◼", failed: "⚠", fault: "⚡", start: "▲", "start aborted": "△",
-      snapshot: "▣", heal: "✚", reconnect: "∞" };
+      snapshot: "▣", heal: "✚", reconnect: "∞", step: "·", violation: "✘" };
     g.textAlign = "center";
     g.font = '13px "DejaVu Sans", system-ui, sans-serif';
     const taken = {};
@@ -361,7 +361,7 @@ class Timeline {
       if (!marker || this.hidden.has(kind) || x - (taken[node + kind] || -99) < 9) continue;
       taken[node + kind] = x;
       const lane = node >= 0 && this.lane("member", node);
-      const isBad = !["start", "snapshot", "heal", "reconnect"].includes(kind);
+      const isBad = !["start", "snapshot", "heal", "reconnect", "step"].includes(kind);
       g.fillStyle = isBad ? colour.bad : colour.text;
       g.fillText(marker, x, lane ? lane.y + lane.h - 13 : TOP - 6);
     }
@@ -369,11 +369,34 @@ class Timeline {
     g.font = '11px system-ui, "DejaVu Sans", sans-serif';
   }
 
+  // Numbers the events that have led to the failure, as the side panel does, and retraces the messages.
+  causes() {
+    const { run, g } = this;
+    const middle = (node) => {
+      const lane = this.lane("member", node);
+      return lane ? lane.y + lane.h / 2 : TOP;
+    };
+
+    run.causes.forEach(({ at, message }, i) => {
+      const x = this.x(at);
+      if (x < LEFT) return;
+
+      // Neighbours take turns in three rows, so that their numbers do not overlap.
+      g.fillText(i + 1, x + 2, message ? middle(message[3]) - 4 : TOP + 10 + (i % 3) * 10);
+      g.beginPath();
+      g.moveTo(x, message ? middle(message[3]) : TOP);
+      if (message) g.lineTo(this.x(Math.max(at, message[1])), middle(message[4]));
+      else g.lineTo(x, TOP + 10 + (i % 3) * 10);
+      g.stroke();
+    });
+  }
+
   failure() {
     const { run, g, colour } = this;
     if (!run.invariant) return;
     g.strokeStyle = g.fillStyle = colour.bad;
     g.lineWidth = 2;
+    this.causes();
     for (const i of run.failing) {
       const op = run.ops[i], lane = this.lane("client", op[2]);
       if (!lane) continue;

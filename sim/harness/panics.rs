@@ -10,7 +10,7 @@ thread_local! {
 }
 
 /// Runs a function that may panic, and captures the message. Call it inside `catch_unwind`.
-pub(crate) fn capture<T>(run: impl FnOnce() -> T) -> T {
+pub fn capture<T>(run: impl FnOnce() -> T) -> T {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let default = std::panic::take_hook();
@@ -31,11 +31,11 @@ pub(crate) fn capture<T>(run: impl FnOnce() -> T) -> T {
 }
 
 /// Runs a function, and returns the message if it panics.
-pub(crate) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(|| capture(run))).map_err(|_| take_message())
 }
 
 /// Takes the message of the last panic.
-pub(crate) fn take_message() -> String {
+pub fn take_message() -> String {
     LAST.take()
 }

@@ -3,16 +3,16 @@
 //!
 //! A question is always about a window that ends now, so only the latest end of each kind is kept.
 
-use super::record::{EventKind, NodeStatus};
-use crate::run_plan::disruption::Disruption;
-use crate::run_plan::fault::FaultKind;
+use crate::disruption::Disruption;
+use crate::fault::FaultKind;
+use crate::record::{EventKind, NodeStatus};
 
 /// The duration of a fault that lasts until [`FaultLog::end`] is called.
-pub(crate) const OPEN_ENDED: u64 = u64::MAX;
+pub const OPEN_ENDED: u64 = u64::MAX;
 
 /// What a fault does to one machine.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum MachineFault {
+pub enum MachineFault {
     /// Its process is stopping, is not running, or has not found a leader since its start.
     Down,
     /// Its process is paused or slow, or its messages are late.
@@ -27,7 +27,7 @@ pub(crate) enum MachineFault {
 
 /// A fault that is not confined to one machine, or a call that disturbs the cluster like one.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum ClusterFault {
+pub enum ClusterFault {
     Partition,
     /// Connections are reset, slow or narrow.
     BadLinks,
@@ -49,7 +49,7 @@ struct Machine {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct FaultLog {
+pub struct FaultLog {
     machines: Vec<Machine>,
     /// By [`ClusterFault`]: when the last one has ended or will end.
     until_us: [Option<u64>; 5],
@@ -58,16 +58,16 @@ pub(crate) struct FaultLog {
 }
 
 impl FaultLog {
-    pub(crate) fn add(&mut self, machine: usize, fault: MachineFault, now_us: u64, for_us: u64) {
+    pub fn add(&mut self, machine: usize, fault: MachineFault, now_us: u64, for_us: u64) {
         extend(&mut self.machine(machine).until_us[fault as usize], now_us, for_us);
     }
 
-    pub(crate) fn end(&mut self, machine: usize, fault: MachineFault, now_us: u64) {
+    pub fn end(&mut self, machine: usize, fault: MachineFault, now_us: u64) {
         shorten(&mut self.machine(machine).until_us[fault as usize], now_us);
     }
 
     /// Records the early end of a disruption, unless an event of the trace shows it.
-    pub(crate) fn end_disruption(&mut self, machine: usize, how: Disruption, now_us: u64) {
+    pub fn end_disruption(&mut self, machine: usize, how: Disruption, now_us: u64) {
         let fault = match how {
             Disruption::Pause | Disruption::Lag | Disruption::LoseAppends => MachineFault::Stalled,
             Disruption::HangDisk | Disruption::HangBackgroundWrites => MachineFault::HungDisk,
@@ -78,16 +78,16 @@ impl FaultLog {
         self.end(machine, fault, now_us);
     }
 
-    pub(crate) fn add_to_cluster(&mut self, fault: ClusterFault, now_us: u64, for_us: u64) {
+    pub fn add_to_cluster(&mut self, fault: ClusterFault, now_us: u64, for_us: u64) {
         extend(&mut self.until_us[fault as usize], now_us, for_us);
     }
 
-    pub(crate) fn end_in_cluster(&mut self, fault: ClusterFault, now_us: u64) {
+    pub fn end_in_cluster(&mut self, fault: ClusterFault, now_us: u64) {
         shorten(&mut self.until_us[fault as usize], now_us);
     }
 
     /// Records the fault that an event of the trace shows, if any. The tiers add the others.
-    pub(super) fn on_event(&mut self, now_us: u64, event: &EventKind) {
+    pub fn on_event(&mut self, now_us: u64, event: &EventKind) {
         match *event {
             EventKind::Crash { node, .. }
             | EventKind::End { node }
@@ -114,13 +114,13 @@ impl FaultLog {
     }
 
     /// Records that a process has ended, or is about to. It is down until it has started again.
-    pub(crate) fn on_stop_requested(&mut self, machine: usize, now_us: u64) {
+    pub fn on_stop_requested(&mut self, machine: usize, now_us: u64) {
         self.add(machine, MachineFault::Down, now_us, OPEN_ENDED);
         self.machine(machine).is_starting = false;
     }
 
     /// Records a member's state after a turn.
-    pub(super) fn on_turn(&mut self, now_us: u64, node: usize, status: &NodeStatus) {
+    pub fn on_turn(&mut self, now_us: u64, node: usize, status: &NodeStatus) {
         let machine = self.machine(node);
         if status.leader == status.id {
             machine.led_at_us = Some(now_us);
@@ -150,22 +150,22 @@ impl FaultLog {
     }
 
     /// Whether a machine has had this fault at any time from `since_us` on.
-    pub(crate) fn had(&self, machine: usize, fault: MachineFault, since_us: u64) -> bool {
+    pub fn had(&self, machine: usize, fault: MachineFault, since_us: u64) -> bool {
         self.machines
             .get(machine)
             .is_some_and(|machine| machine.until_us[fault as usize] >= Some(since_us))
     }
 
-    pub(crate) fn any_had(&self, fault: MachineFault, since_us: u64) -> bool {
+    pub fn any_had(&self, fault: MachineFault, since_us: u64) -> bool {
         (0..self.machines.len()).any(|machine| self.had(machine, fault, since_us))
     }
 
-    pub(crate) fn cluster_had(&self, fault: ClusterFault, since_us: u64) -> bool {
+    pub fn cluster_had(&self, fault: ClusterFault, since_us: u64) -> bool {
         self.until_us[fault as usize] >= Some(since_us)
     }
 
     /// When the last fault that can keep a machine from serving has ended, or will end.
-    pub(crate) fn impaired_until(&self, machine: usize) -> Option<u64> {
+    pub fn impaired_until(&self, machine: usize) -> Option<u64> {
         use MachineFault::{Clock, Down, FullDisk, HungDisk, Stalled};
 
         let until_us = &self.machines.get(machine)?.until_us;
@@ -176,17 +176,17 @@ impl FaultLog {
     }
 
     /// When the last fault of the network has ended, or will end.
-    pub(crate) fn network_impaired_until(&self) -> Option<u64> {
+    pub fn network_impaired_until(&self) -> Option<u64> {
         use ClusterFault::{BadLinks, Noise, Partition};
 
         [Partition, BadLinks, Noise].map(|fault| self.until_us[fault as usize]).into_iter().max()?
     }
 
-    pub(crate) fn has_led(&self, machine: usize, since_us: u64) -> bool {
+    pub fn has_led(&self, machine: usize, since_us: u64) -> bool {
         self.machines.get(machine).is_some_and(|machine| machine.led_at_us >= Some(since_us))
     }
 
-    pub(crate) fn had_election(&self, since_us: u64) -> bool {
+    pub fn had_election(&self, since_us: u64) -> bool {
         self.election_at_us >= Some(since_us)
     }
 

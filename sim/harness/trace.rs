@@ -1,24 +1,23 @@
 //! The trace of a run: a running hash and counts of all events, and optionally their records.
 
-use bytes::Bytes;
-use norn_node::Error;
-
-use crate::event_log::fault_log::FaultLog;
-use crate::event_log::record::{EventKind, NodeStatus, TraceRecord};
-use crate::event_log::tally::EventCounts;
+use crate::fault_log::FaultLog;
+use crate::record::{EventKind, NodeStatus, TraceRecord};
 use crate::rng::mix;
+use crate::tally::EventCounts;
 
-pub(crate) struct Trace {
-    pub(crate) hash: u64,
-    pub(crate) tally: EventCounts,
+pub struct Trace {
+    pub hash: u64,
+    pub tally: EventCounts,
     pub records: Option<Vec<TraceRecord>>,
     /// Last state of each member.
     statuses: Vec<NodeStatus>,
-    pub(crate) faults: FaultLog,
+    pub faults: FaultLog,
+    /// The member whose turn runs, with its inputs and outputs as text. Only if records are kept.
+    turn: Option<(usize, String)>,
 }
 
 impl Trace {
-    pub(crate) fn new(keeps_records: bool) -> Trace {
+    pub fn new(keeps_records: bool) -> Trace {
         let records = keeps_records.then(Vec::new);
         Trace {
             hash: 0,
@@ -26,16 +25,17 @@ impl Trace {
             records,
             statuses: Vec::new(),
             faults: FaultLog::default(),
+            turn: None,
         }
     }
 
-    pub(crate) fn record(&mut self, at: u64, kind: EventKind) {
+    pub fn record(&mut self, at: u64, kind: EventKind) {
         self.record_with_detail(at, kind, String::new);
     }
 
     /// Records an event with a detail text. The text is only built if records are kept, and is not
     /// part of the hash.
-    pub(crate) fn record_with_detail(
+    pub fn record_with_detail(
         &mut self,
         at: u64,
         kind: EventKind,
@@ -55,8 +55,33 @@ impl Trace {
         }
     }
 
+    /// Remembers what a member is handling, for the case that this violates an invariant.
+    pub fn begin_turn(&mut self, node: usize, inputs: impl Iterator<Item = String>) {
+        if self.records.is_some() {
+            let lines = inputs.map(|input| format!("n{} was handling: {input}\n", node + 1));
+            self.turn = Some((node, lines.collect()));
+        }
+    }
+
+    pub fn add_outputs(&mut self, outputs: impl Iterator<Item = String>) {
+        if let Some((node, text)) = &mut self.turn {
+            text.extend(outputs.map(|output| format!("n{} has produced: {output}\n", *node + 1)));
+        }
+    }
+
+    pub fn end_turn(&mut self) {
+        self.turn = None;
+    }
+
+    /// Records the turn that runs, if there is one, as the cause of a failure.
+    pub fn record_violation(&mut self, at: u64) {
+        if let (Some((node, more)), Some(records)) = (self.turn.take(), &mut self.records) {
+            records.push(TraceRecord { at, what: EventKind::Violation { node }, more });
+        }
+    }
+
     /// Adds a response, or any other bytes, to the hash.
-    pub(crate) fn fold_bytes(&mut self, bytes: &[u8]) {
+    pub fn fold_bytes(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks();
         let words = words.iter().map(|word| u64::from_le_bytes(*word));
         let words = words.chain(rest.iter().map(|byte| u64::from(*byte)));
@@ -65,20 +90,13 @@ impl Trace {
         }));
     }
 
-    pub(crate) fn fold_response(&mut self, result: &Result<Bytes, Error>) {
-        match result {
-            Ok(body) => self.fold_bytes(body),
-            Err(error) => self.fold(error.code() as u64),
-        }
-    }
-
-    pub(crate) fn fold(&mut self, word: u64) {
+    pub fn fold(&mut self, word: u64) {
         self.hash = mix(self.hash.wrapping_add(0x9e37_79b9_7f4a_7c15) ^ word);
     }
 
     /// Adds the state of a member after a turn. It is recorded only if it changed, but every turn
     /// is part of the hash.
-    pub(crate) fn record_status(&mut self, at: u64, node: usize, place: NodeStatus) {
+    pub fn record_status(&mut self, at: u64, node: usize, place: NodeStatus) {
         self.faults.on_turn(at, node, &place);
 
         if self.statuses.len() <= node {

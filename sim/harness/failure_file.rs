@@ -9,8 +9,7 @@ use std::path::Path;
 
 use bincode::{Decode, Encode};
 
-use crate::cli::runner::CaseResult;
-use crate::run_plan::case::Case;
+use crate::case_result::CaseResult;
 
 const MAGIC: &[u8; 9] = b"norn case";
 const VERSION: u32 = 1;
@@ -19,11 +18,11 @@ const BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SavedFailure {
     /// The flags of the case, as on a command line.
-    flags: Vec<String>,
+    pub flags: Vec<String>,
     /// Commit of the source that the case failed on.
     pub commit: String,
     /// Hash of the run's trace.
-    pub(crate) hash: u64,
+    pub hash: u64,
     /// The invariant that was violated. `None`: the run passed.
     pub invariant: Option<String>,
 }
@@ -33,31 +32,16 @@ fn bincode_config() -> impl bincode::config::Config {
 }
 
 impl SavedFailure {
-    pub fn new(case: &Case, ran: &CaseResult, commit: &str) -> SavedFailure {
+    pub fn new(flags: Vec<String>, ran: &CaseResult, commit: &str) -> SavedFailure {
         SavedFailure {
-            flags: case.flags(),
+            flags,
             commit: commit.to_owned(),
             hash: ran.stats.hash,
             invariant: ran.invariant.clone(),
         }
     }
 
-    /// # Errors
-    /// This version does not understand the case's flags.
-    pub fn case(&self) -> Result<Case, String> {
-        let mut case = Case::default();
-        let mut flags = self.flags.iter();
-
-        while let Some(flag) = flags.next() {
-            let value = || flags.next().cloned().ok_or(format!("{flag} without a value"));
-            if !case.apply_flag(flag, value)? {
-                return Err(format!("unknown flag {flag}"));
-            }
-        }
-        Ok(case)
-    }
-
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut bytes = [MAGIC.as_slice(), &VERSION.to_le_bytes()].concat();
         bytes.extend(bincode::encode_to_vec(self, bincode_config()).expect("memory takes it"));
         bytes
@@ -103,17 +87,16 @@ mod tests {
     use super::*;
 
     fn sample() -> SavedFailure {
-        let case = Case { seed: 7, ..Case::default() };
+        let flags = vec!["--seed".to_owned(), "7".to_owned()];
         let commit = "abc".to_owned();
         let invariant = Some("Water flows down.".to_owned());
-        SavedFailure { flags: case.flags(), commit, hash: 0x1234_5678_9abc_def0, invariant }
+        SavedFailure { flags, commit, hash: 0x1234_5678_9abc_def0, invariant }
     }
 
     #[test]
     fn failure_file_round_trips() {
         let read = SavedFailure::decode(&sample().encode()).unwrap();
         assert_eq!(read, sample());
-        assert_eq!(read.case().unwrap(), Case { seed: 7, ..Case::default() });
     }
 
     #[test]
@@ -127,7 +110,7 @@ mod tests {
             bytes[at] ^= 0xff;
             // Damage can turn a flag or a seed into another valid one. The hash in the file shows
             // that later.
-            let _ = SavedFailure::decode(&bytes).and_then(|kept| kept.case());
+            let _ = SavedFailure::decode(&bytes);
         }
         assert!(SavedFailure::decode(&[whole, vec![0]].concat()).is_err());
     }

@@ -29,6 +29,8 @@ function seconds(us) {
 class Run {
   constructor(rows) {
     Object.assign(this, rows);
+    // The rows of the messages are about to be sorted.
+    this.causes = this.causes.map(([at, text, row]) => ({ at, text, message: row === null ? null : this.messages[row] }));
     this.messages.sort((a, b) => a[0] - b[0]);
     this.ops.sort((a, b) => a[0] - b[0]);
     this.statusesOf = Array.from({ length: this.nodes }, () => []);

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use norn_raft::MessageKind;
 
-use crate::event_log::record::{CallOutcome, EventKind};
-use crate::run_plan::fault::FaultKind;
+use crate::fault::FaultKind;
+use crate::record::{CallOutcome, EventKind};
 
 const MESSAGES: usize = MessageKind::ALL.len();
 const FAULTS: usize = FaultKind::ALL.len();
@@ -30,11 +30,11 @@ pub struct EventCounts {
     /// Messages between members, by kind.
     pub messages: [u64; MESSAGES],
     /// Injected faults, by kind.
-    pub(crate) faults: [u64; FAULTS],
+    pub faults: [u64; FAULTS],
     /// Number of times that members took each role.
     pub roles: [u64; ROLES.len()],
     /// Effects of faults and other rare events, in the order of `EFFECTS`.
-    pub(crate) blows: [u64; EFFECTS.len()],
+    pub blows: [u64; EFFECTS.len()],
 }
 
 impl Default for EventCounts {
@@ -98,7 +98,7 @@ impl EventCounts {
     }
 
     /// Formats the counts as a line for another `norn-sim` process.
-    pub(crate) fn to_line(&self) -> String {
+    pub fn to_line(&self) -> String {
         self.all().fold(TALLY_PREFIX.to_owned(), |mut line, n| {
             let _ = write!(line, " {n}");
             line
@@ -116,7 +116,7 @@ impl EventCounts {
 
     /// Formats the counts for humans. Kinds that this tier has but that never occurred are shown
     /// with a zero.
-    pub(crate) fn summary(&self, is_cluster: bool) -> String {
+    pub fn summary(&self, is_cluster: bool) -> String {
         let messages = MessageKind::ALL.iter().zip(&self.messages);
         let messages = messages.filter(|(kind, n)| is_sent_between_members(**kind) || **n > 0);
         let faults = FaultKind::ALL.iter().zip(&self.faults);
@@ -131,6 +131,13 @@ impl EventCounts {
             let _ = writeln!(text, "{name}: {list}");
             text
         })
+    }
+
+    /// The kinds of faults that have occurred, with their counts.
+    pub fn injected_faults(&self) -> String {
+        let counts = FaultKind::ALL.iter().zip(self.faults).filter(|(_, count)| *count > 0);
+
+        format_counts(counts.map(|(kind, count)| (kind.name(), count)))
     }
 
     /// The message kinds that members send and the fault kinds of this tier that never occurred.

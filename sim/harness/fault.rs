@@ -3,8 +3,6 @@
 use bincode::{Decode, Encode};
 
 use crate::rng::Rng;
-use crate::run_plan::options::Options;
-use crate::run_plan::profile::Profile;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
@@ -104,7 +102,7 @@ pub enum Direction {
     In,
 }
 
-/// Share of faults that are permanent in the profile `ruin`, where the cluster need not recover.
+/// Share of faults that are permanent in a run whose cluster need not recover.
 /// They end long after the run.
 const ENDLESS_PERMILLE: u64 = 60;
 const ENDLESS_US: u64 = 3_600_000_000;
@@ -130,7 +128,7 @@ impl Fault {
 
 impl Direction {
     /// Links between a member and all others that are cut, as (from, to).
-    pub(crate) fn links(self, node: usize, machines: usize) -> Vec<(usize, usize)> {
+    pub fn links(self, node: usize, machines: usize) -> Vec<(usize, usize)> {
         let others = (0..machines).filter(|other| *other != node);
         let links = others.flat_map(|other| match self {
             Direction::Both => vec![(node, other), (other, node)],
@@ -150,7 +148,7 @@ macro_rules! fault_kinds {
         }
 
         impl FaultKind {
-            pub(crate) const ALL: [FaultKind; 30] = [$(FaultKind::$kind),*];
+            pub const ALL: [FaultKind; 30] = [$(FaultKind::$kind),*];
 
             pub fn name(self) -> &'static str {
                 match self {
@@ -196,7 +194,7 @@ fault_kinds! {
 
 impl FaultKind {
     /// Whether a short sweep of a tier must have faults of this kind.
-    pub(crate) fn occurs_in_tier(self, is_cluster: bool) -> bool {
+    pub fn occurs_in_tier(self, is_cluster: bool) -> bool {
         match self {
             FaultKind::AtElection | FaultKind::PauseLeader => false,
             FaultKind::Unreadable | FaultKind::Stray | FaultKind::Upgrade | FaultKind::Garble => {
@@ -253,9 +251,37 @@ impl Fault {
     }
 }
 
-pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
+/// What a schedule of faults is drawn from. A mean time of 0 means that the fault never occurs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FaultPlan {
+    pub nodes: usize,
+    /// The length of the fault phase.
+    pub safety_us: u64,
+    pub crash_every_us: u64,
+    pub blackout_every_us: u64,
+    pub partition_every_us: u64,
+    pub pause_every_us: u64,
+    pub sync_failure_every_us: u64,
+    pub transfer_every_us: u64,
+    pub full_every_us: u64,
+    pub rot_every_us: u64,
+    pub unreadable_every_us: u64,
+    pub stray_every_us: u64,
+    /// Shares of the crashes that cut the power, that occur within a write, and that recur during
+    /// the next start.
+    pub power_off_permille: u64,
+    pub crash_point_permille: u64,
+    pub boot_crash_permille: u64,
+    /// Whether some members begin with an older version.
+    pub has_upgrades: bool,
+    /// Whether some faults never end.
+    pub has_permanent_faults: bool,
+}
+
+/// Draws the faults of a run, each with its time.
+pub fn draw(plan: &FaultPlan, rng: &mut Rng) -> Vec<(u64, Fault)> {
     let mut list = Vec::new();
-    let nodes = options.nodes as u64;
+    let nodes = plan.nodes as u64;
 
     let mut every = |mean_us: u64, rng: &mut Rng, make: &mut dyn FnMut(&mut Rng) -> Fault| {
         if mean_us == 0 {
@@ -265,67 +291,67 @@ pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
         let mut at_us = 0;
         loop {
             at_us += rng.between(mean_us / 4, mean_us * 7 / 4);
-            if at_us >= options.safety_us {
+            if at_us >= plan.safety_us {
                 break;
             }
             list.push((at_us, make(rng)));
         }
     };
 
-    every(options.crash_every_us, rng, &mut |rng| draw_crash(options, rng));
+    every(plan.crash_every_us, rng, &mut |rng| draw_crash(plan, rng));
 
-    every(options.blackout_every_us, rng, &mut |rng| Fault::Blackout {
-        power: rng.chance_permille(options.power_off_permille),
+    every(plan.blackout_every_us, rng, &mut |rng| Fault::Blackout {
+        power: rng.chance_permille(plan.power_off_permille),
         down_us: rng.heavy_tailed(200_000),
     });
 
-    every(options.partition_every_us, rng, &mut |rng| Fault::Partition {
+    every(plan.partition_every_us, rng, &mut |rng| Fault::Partition {
         draw: rng.next(),
         for_us: rng.heavy_tailed(700_000),
     });
 
-    every(options.pause_every_us, rng, &mut |rng| Fault::Pause {
+    every(plan.pause_every_us, rng, &mut |rng| Fault::Pause {
         node: rng.below(nodes) as usize,
         for_us: rng.heavy_tailed(400_000),
     });
 
-    every(options.sync_failure_every_us, rng, &mut |rng| Fault::FailSync {
+    every(plan.sync_failure_every_us, rng, &mut |rng| Fault::FailSync {
         node: rng.below(nodes) as usize,
         nth: rng.between(1, 20),
     });
 
-    every(options.transfer_every_us, rng, &mut |rng| Fault::Transfer {
+    every(plan.transfer_every_us, rng, &mut |rng| Fault::Transfer {
         node: rng.below(nodes) as usize,
     });
 
-    every(options.full_every_us, rng, &mut |rng| Fault::Full {
+    every(plan.full_every_us, rng, &mut |rng| Fault::Full {
         node: rng.below(nodes) as usize,
         room_bytes: rng.heavy_tailed(2_000),
         for_us: rng.heavy_tailed(500_000),
     });
 
-    every(options.rot_every_us, rng, &mut |rng| Fault::Rot {
+    every(plan.rot_every_us, rng, &mut |rng| Fault::Rot {
         node: rng.below(nodes) as usize,
         draw: rng.next(),
         down_us: rng.heavy_tailed(300_000),
     });
 
-    every(options.unreadable_every_us, rng, &mut |rng| Fault::Unreadable {
+    every(plan.unreadable_every_us, rng, &mut |rng| Fault::Unreadable {
         node: rng.below(nodes) as usize,
         nth: rng.between(1, 12),
         at_start: rng.chance_permille(600),
         down_us: rng.heavy_tailed(300_000),
     });
 
-    every(options.stray_every_us, rng, &mut |rng| Fault::Stray {
+    every(plan.stray_every_us, rng, &mut |rng| Fault::Stray {
         node: rng.below(nodes) as usize,
         nth: rng.between(1, 20),
         draw: rng.next(),
     });
 
-    draw_upgrades(options, rng, &mut list);
+    draw_upgrades(plan, rng, &mut list);
 
-    if options.profile == Profile::Ruin {
+    if plan.has_permanent_faults {
         for (_, fault) in &mut list {
             if rng.chance_permille(ENDLESS_PERMILLE) {
                 fault.make_permanent();
@@ -336,18 +362,18 @@ pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
     list
 }
 
-fn draw_crash(options: &Options, rng: &mut Rng) -> Fault {
+fn draw_crash(plan: &FaultPlan, rng: &mut Rng) -> Fault {
     Fault::Crash {
-        node: rng.below(options.nodes as u64) as usize,
-        power: rng.chance_permille(options.power_off_permille),
-        in_batches: if rng.chance_permille(options.crash_point_permille) {
+        node: rng.below(plan.nodes as u64) as usize,
+        power: rng.chance_permille(plan.power_off_permille),
+        in_batches: if rng.chance_permille(plan.crash_point_permille) {
             rng.between(1, 6)
         } else {
             0
         },
         sends: rng.chance_permille(500),
         down_us: rng.heavy_tailed(300_000),
-        boot_syncs: if rng.chance_permille(options.boot_crash_permille) {
+        boot_syncs: if rng.chance_permille(plan.boot_crash_permille) {
             rng.between(1, 8)
         } else {
             0
@@ -355,13 +381,13 @@ fn draw_crash(options: &Options, rng: &mut Rng) -> Fault {
     }
 }
 
-fn draw_upgrades(options: &Options, rng: &mut Rng, list: &mut Vec<(u64, Fault)>) {
-    for node in 0..options.nodes {
-        let at_us = rng.below(options.safety_us);
+fn draw_upgrades(plan: &FaultPlan, rng: &mut Rng, list: &mut Vec<(u64, Fault)>) {
+    for node in 0..plan.nodes {
+        let at_us = rng.below(plan.safety_us);
         let is_old = rng.chance_permille(500);
         let down_us = rng.heavy_tailed(200_000);
 
-        if options.is_heterogeneous && options.profile != Profile::Calm && is_old {
+        if plan.has_upgrades && is_old {
             list.push((at_us, Fault::Upgrade { node, down_us }));
         }
     }

@@ -2,7 +2,9 @@
 
 use std::process::ExitCode;
 
-use crate::event_log::history::Failure;
+use serde::{Deserialize, Serialize};
+
+use crate::failure::Failure;
 
 /// Outcome of a run, as an exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,42 +40,22 @@ impl RunStatus {
     }
 }
 
-/// Exit status for an invariant violation.
-pub(crate) fn exit_status_for(failure: &Failure) -> RunStatus {
-    match failure.invariant {
-        "A healed cluster serves through every member and converges."
-        | "A lease that is not renewed expires."
-        | "A healthy majority elects a leader and accepts writes."
-        | "A healthy majority serves every request."
-        | "A lagging member catches up."
-        | "A leader resumes serving after a failed leadership transfer."
-        | "A request in flight ends with the failover."
-        | "An idle leader has nothing overdue."
-        | "A member with an empty or older directory stops or catches up."
-        | "Every run terminates."
-        | "A watch eventually delivers every event." => RunStatus::Liveness,
-        "A node never panics." | "A member never panics." => RunStatus::Panic,
-        _ => RunStatus::Safety,
-    }
+/// Adds a description of the failure to `text`.
+pub fn write_failure(seed: u64, failure: &Failure, text: &mut String) {
+    text.push_str(&format!("{FAILURE_PREFIX} {seed}: {}\n", failure.invariant));
+    write_lines(&failure.detail, text);
 }
 
-/// Adds a description of the failure to `text`, and returns the exit status.
-pub(crate) fn describe_failure(
-    seed: u64,
-    failure: Option<&Failure>,
-    text: &mut String,
-) -> RunStatus {
-    let Some(failure) = failure else { return RunStatus::Pass };
-    text.push_str(&format!("{FAILURE_PREFIX} {seed}: {}\n", failure.invariant));
-    for line in with_hexadecimal_ids(&collapse_padding(&failure.detail)).lines() {
+/// Adds lines to `text`, in a form that fits on a screen.
+pub fn write_lines(lines: &str, text: &mut String) {
+    for line in with_hexadecimal_ids(&collapse_padding(lines)).lines() {
         let shown = line.char_indices().nth(LINE_CHARS_MAX).map_or(line.len(), |(at, _)| at);
         text.extend([&line[..shown], if shown < line.len() { " ...\n" } else { "\n" }]);
     }
-    exit_status_for(failure)
 }
 
 /// The violated invariant in a line of output, or `None` if it is not a failure line.
-pub(crate) fn parse_invariant(line: &str) -> Option<&str> {
+pub fn parse_invariant(line: &str) -> Option<&str> {
     Some(line.strip_prefix(FAILURE_PREFIX)?.split_once(": ")?.1)
 }
 
@@ -99,7 +81,7 @@ fn with_hexadecimal_ids(text: &str) -> String {
 }
 
 /// Shortens runs of dots, which values are padded with, to three.
-pub(crate) fn collapse_padding(text: &str) -> String {
+pub fn collapse_padding(text: &str) -> String {
     let mut out = String::new();
     let mut dots = 0;
     for c in text.chars() {
@@ -112,59 +94,36 @@ pub(crate) fn collapse_padding(text: &str) -> String {
 }
 
 /// Statistics of a run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Stats {
     pub hash: u64,
-    pub(crate) simulated_us: u64,
+    pub simulated_us: u64,
     pub ops: u64,
     /// Number of events in the core tier, and of nodes' turns in the cluster tier.
     pub events: u64,
     /// Keys whose history was too long to search. `unfollowed` counts logs that were not known to
     /// their end.
-    pub(crate) unsearched: u64,
-    pub(crate) unfollowed: u64,
+    pub unsearched: u64,
+    pub unfollowed: u64,
     /// Faults that were drawn. `drawn` counts operations that were drawn, whether or not they were
     /// sent.
-    pub(crate) faults: u64,
+    pub faults: u64,
     pub drawn: u64,
     pub cpu_us: u64,
+    /// The number of the small simulation that has failed. Its steps then count as `drawn`.
+    pub small_run: Option<usize>,
 }
 
 const STATS_PREFIX: &str = "stats";
 
 impl Stats {
     /// Formats the statistics as a line for another `norn-sim` process.
-    pub(crate) fn to_line(self) -> String {
-        let Stats {
-            hash,
-            simulated_us,
-            ops,
-            events,
-            unsearched,
-            unfollowed,
-            faults,
-            drawn,
-            cpu_us,
-        } = self;
-        format!(
-            "{STATS_PREFIX} {hash} {simulated_us} {ops} {events} {unsearched} {unfollowed} {faults} {drawn} {cpu_us}"
-        )
+    pub fn to_line(self) -> String {
+        format!("{STATS_PREFIX} {}", serde_json::to_string(&self).expect("only numbers"))
     }
 
     pub fn parse(line: &str) -> Option<Stats> {
-        let mut words = line.strip_prefix(STATS_PREFIX)?.split_whitespace().map(str::parse);
-        let mut next = || words.next()?.ok();
-        Some(Stats {
-            hash: next()?,
-            simulated_us: next()?,
-            ops: next()?,
-            events: next()?,
-            unsearched: next()?,
-            unfollowed: next()?,
-            faults: next()?,
-            drawn: next()?,
-            cpu_us: next()?,
-        })
+        serde_json::from_str(line.strip_prefix(STATS_PREFIX)?).ok()
     }
 
     pub fn add(&mut self, other: &Stats) {
@@ -195,6 +154,7 @@ mod tests {
             faults: 6,
             drawn: 7,
             cpu_us: 8,
+            small_run: Some(9),
         };
         assert_eq!(Stats::parse(&stats.to_line()), Some(stats));
         assert_eq!(Stats::parse("statistics"), None);
@@ -205,7 +165,7 @@ mod tests {
     fn failure_line_round_trips() {
         let mut text = String::new();
         let failure = Failure::new("Water flows down.", "b1: up......");
-        assert_eq!(describe_failure(7, Some(&failure), &mut text), RunStatus::Safety);
+        write_failure(7, &failure, &mut text);
         assert_eq!(text.lines().find_map(parse_invariant), Some("Water flows down."));
         assert!(text.ends_with("b1: up...\n"));
     }

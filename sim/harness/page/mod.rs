@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use norn_raft::MessageKind;
 use serde::Serialize;
 
-use crate::event_log::record::{EventKind, TraceRecord};
-use crate::event_log::recording::{RecordedFailure, Recording};
-use crate::event_log::report::collapse_padding;
+use crate::record::{EventKind, TraceRecord};
+use crate::recording::{RecordedFailure, Recording};
+use crate::report::collapse_padding;
 
 const HTML: &str = include_str!("page.html");
 const CSS: &str = include_str!("page.css");
@@ -17,8 +17,8 @@ const SCRIPTS: [&str; 3] =
 /// Maximum length of texts, which are shown in a small box. `--trace` writes them in full.
 const TEXT_CHARS_MAX: usize = 400;
 
-pub(crate) struct PageHeader {
-    pub(crate) title: String,
+pub struct PageHeader {
+    pub title: String,
     pub commit: String,
     pub replay: String,
 }
@@ -59,6 +59,8 @@ struct PageData<'a> {
     pauses: Vec<(u64, u64, usize)>,
     /// Other events: time, node, kind, text.
     marks: Vec<(u64, i64, &'static str, String)>,
+    /// The events that have led to the failure: time, text, and for a message its row.
+    causes: Vec<(u64, String, Option<usize>)>,
 }
 
 /// State of a member: time, node, role, term, leader, commit index, applied index, revision.
@@ -78,7 +80,7 @@ fn truncate_detail(detail: &str) -> String {
     }
 }
 
-pub(crate) fn render(recording: &Recording, head: &PageHeader) -> String {
+pub fn render(recording: &Recording, head: &PageHeader) -> String {
     let rows = page_data(recording, head);
     let json = serde_json::to_string(&rows).expect("numbers and text");
     // A closing tag in the data would end the script element. No other text can.
@@ -111,7 +113,7 @@ fn member_count(recording: &Recording) -> usize {
         EventKind::Start { node, .. } | EventKind::Place { node, .. } => Some(node + 1),
         _ => None,
     });
-    seen.max().unwrap_or_default().max(recording.nodes)
+    seen.max().unwrap_or_default().max(recording.setup.nodes)
 }
 
 fn page_data<'a>(recording: &'a Recording, head: &'a PageHeader) -> PageData<'a> {
@@ -120,7 +122,7 @@ fn page_data<'a>(recording: &'a Recording, head: &'a PageHeader) -> PageData<'a>
         title: &head.title,
         commit: &head.commit,
         replay: &head.replay,
-        options: &recording.options,
+        options: &recording.setup.options,
         hash: format!("{:016x}", recording.hash),
         invariant: failure.map_or("", |failure: &RecordedFailure| &failure.invariant),
         detail: failure.map_or("", |failure| &failure.detail),
@@ -129,15 +131,24 @@ fn page_data<'a>(recording: &'a Recording, head: &'a PageHeader) -> PageData<'a>
         begin: first_traffic_time(&recording.records),
         end: recording.records.last().map_or(0, |record| record.at),
         nodes: member_count(recording),
-        machines: recording.machines,
-        clients: recording.clients,
-        watchers: recording.watchers,
+        machines: recording.setup.machines,
+        clients: recording.setup.clients,
+        watchers: recording.setup.watchers,
         kinds: MessageKind::ALL.iter().map(|kind| kind.name()).collect(),
         ..PageData::default()
     };
 
     let mut open = OpenIntervals::default();
-    for record in &recording.records {
+    let causes = crate::causes::find(recording);
+
+    for (position, record) in recording.records.iter().enumerate() {
+        if causes.contains(&position) {
+            let message =
+                matches!(record.what, EventKind::Send { .. }).then_some(rows.messages.len());
+            let text = collapse_padding(&format!("{} {}", record.what, record.more));
+            rows.causes.push((record.at, text, message));
+        }
+
         open.add_record(record, &mut rows);
     }
     rows
@@ -267,6 +278,8 @@ impl OpenIntervals {
             EventKind::Operate { node } => (Some(node), "operator"),
             EventKind::Retire { node } => (Some(node), "retired"),
             EventKind::Log { node } => (Some(node), "log"),
+            EventKind::Step => (None, "step"),
+            EventKind::Violation { node } => (Some(node), "violation"),
             _ => return,
         };
 
@@ -285,16 +298,16 @@ impl OpenIntervals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event_log::record::NodeStatus;
-    use crate::run_plan::options::Options;
+    use crate::record::NodeStatus;
+    use crate::recording::Setup;
 
     #[test]
     fn page_includes_members_that_joined_later() {
-        let options = Options::for_playground(7, 3);
+        let setup = Setup { nodes: 3, ..Setup::default() };
         let place = NodeStatus::default();
         let joined =
             TraceRecord { at: 1, what: EventKind::Place { node: 4, place }, more: String::new() };
-        let recording = Recording::new(&options, 0, None, vec![joined]);
+        let recording = Recording::new(setup, 0, None, vec![joined]);
         assert_eq!(member_count(&recording), 5);
         assert_eq!(member_count(&Recording { records: vec![], ..recording }), 3);
     }

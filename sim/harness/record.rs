@@ -3,10 +3,9 @@
 use std::fmt;
 
 use bincode::{Decode, Encode};
-use norn_node::{Node, Reader};
-use norn_raft::{Message, MessageKind, Role};
+use norn_raft::{Message, MessageKind, RawNode, Role};
 
-use crate::run_plan::fault::FaultKind;
+use crate::fault::FaultKind;
 
 /// An event. Members, clients and watchers are numbered from 0, each separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -140,6 +139,12 @@ pub enum EventKind {
     Log {
         node: usize,
     },
+    /// A step of a small simulation.
+    Step,
+    /// The turn of this member has violated an invariant.
+    Violation {
+        node: usize,
+    },
 }
 
 /// Outcome of a call.
@@ -154,7 +159,7 @@ pub enum CallOutcome {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct NodeStatus {
     pub id: u64,
-    pub(crate) role: u8,
+    pub role: u8,
     pub term: u64,
     /// Id of the leader that it knows. 0: none.
     pub leader: u64,
@@ -164,20 +169,20 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    pub(crate) fn from_node<R: Reader>(node: &Node<R>) -> NodeStatus {
-        let raft = node.raft();
+    /// The status of a member whose state machine has no revisions.
+    pub fn of_raft(raft: &RawNode) -> NodeStatus {
         NodeStatus {
-            id: node.id(),
+            id: raft.id().0,
             role: raft.role() as u8,
             term: raft.term().0,
             leader: raft.leader().0,
             commit: raft.committed().0,
-            applied: node.applied(),
-            revision: node.store().current(),
+            applied: raft.applied().0,
+            revision: 0,
         }
     }
 
-    pub(crate) fn role(&self) -> Role {
+    pub fn role(&self) -> Role {
         const ROLES: [Role; 4] =
             [Role::Follower, Role::PreCandidate, Role::Candidate, Role::Leader];
         ROLES.get(usize::from(self.role)).copied().unwrap_or_default()
@@ -209,13 +214,7 @@ pub struct TraceRecord {
 
 impl EventKind {
     /// The event for a sent message. For a snapshot, the index is the snapshot's.
-    pub(crate) fn sent(
-        id: u64,
-        from: usize,
-        to: usize,
-        message: &Message,
-        copies: u8,
-    ) -> EventKind {
+    pub fn sent(id: u64, from: usize, to: usize, message: &Message, copies: u8) -> EventKind {
         EventKind::Send {
             id,
             from,
@@ -229,7 +228,7 @@ impl EventKind {
     }
 
     /// The event as numbers for the hash: its kind, and up to three of its fields.
-    pub(crate) fn hash_words(&self) -> [u64; 4] {
+    pub fn hash_words(&self) -> [u64; 4] {
         let n = |n: usize| n as u64;
         match *self {
             EventKind::Start { node, life } => [1, n(node), life, 0],
@@ -275,8 +274,41 @@ impl EventKind {
             EventKind::Log { node } => [25, n(node), 0, 0],
             EventKind::Operate { node } => [26, n(node), 0, 0],
             EventKind::Retire { node } => [27, n(node), 0, 0],
+            EventKind::Step => [28, 0, 0, 0],
+            EventKind::Violation { node } => [29, n(node), 0, 0],
         }
     }
+}
+
+/// A message on one line, without its payloads.
+pub fn describe_message(message: &Message) -> String {
+    let Message { kind, from, to, term, index, .. } = message;
+
+    format!(
+        "{} from {from} to {to}: term {term} index {index} {}",
+        kind.name(),
+        details_of(message)
+    )
+}
+
+/// The fields of a message that its [`EventKind::Send`] lacks.
+pub fn details_of(message: &Message) -> String {
+    let mut details = format!("log-term {} commit {}", message.log_term, message.commit);
+
+    if let (Some(first), Some(last)) = (message.entries.first(), message.entries.last()) {
+        details += &format!(
+            ", entries {} (term {}) to {} (term {})",
+            first.index, first.term, last.index, last.term
+        );
+    }
+    if let Some(snapshot) = &message.snapshot {
+        details += &format!(", snapshot at {} (term {})", snapshot.index, snapshot.term);
+    }
+    if message.reject {
+        details += &format!(", rejected with hint {}", message.reject_hint);
+    }
+
+    details
 }
 
 impl fmt::Display for EventKind {
@@ -333,6 +365,8 @@ impl fmt::Display for EventKind {
             EventKind::Operate { node } => write!(f, "operator  {}", n(node)),
             EventKind::Retire { node } => write!(f, "retired   {}", n(node)),
             EventKind::Log { node } => write!(f, "log       {}", n(node)),
+            EventKind::Step => write!(f, "step     "),
+            EventKind::Violation { node } => write!(f, "VIOLATION {}", n(node)),
         }
     }
 }

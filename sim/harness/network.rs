@@ -5,93 +5,90 @@ use std::collections::{BTreeMap, BTreeSet};
 use norn_raft::{Message, MessageKind};
 
 use crate::rng::Rng;
-use crate::run_plan::options::{HarnessMutant, Options};
 
-pub(crate) struct Network {
+pub struct Network {
     /// Links that are cut, as (from, to).
     cut: BTreeSet<(usize, usize)>,
     /// When the last append on each link arrives.
     last_append_us: BTreeMap<(usize, usize), u64>,
     rng: Rng,
-    latency_us: u64,
-    loss_permille: u64,
-    duplicate_permille: u64,
-    tail_permille: u64,
-    late_reply_permille: u64,
-    election_us: u64,
-    duplicates_proposals: bool,
+    links: Links,
+}
+
+/// How all links behave. Times are in microseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Links {
+    pub latency_us: u64,
+    pub loss_permille: u64,
+    pub duplicate_permille: u64,
+    /// Share of messages that are very late.
+    pub tail_permille: u64,
+    /// Share of responses that are delivered again, late.
+    pub late_reply_permille: u64,
+    pub election_us: u64,
+    /// A deliberate bug, which the checks must notice.
+    pub duplicates_proposals: bool,
 }
 
 impl Network {
-    pub(crate) fn new(options: &Options, rng: Rng) -> Network {
-        Network {
-            cut: BTreeSet::new(),
-            last_append_us: BTreeMap::new(),
-            rng,
-            latency_us: options.latency_us,
-            loss_permille: options.loss_permille,
-            duplicate_permille: options.duplicate_permille,
-            tail_permille: options.tail_permille,
-            late_reply_permille: options.late_reply_permille,
-            election_us: options.election_us(),
-            duplicates_proposals: options.bug == Some(HarnessMutant::ProposalTwice),
-        }
+    pub fn new(links: Links, rng: Rng) -> Network {
+        Network { cut: BTreeSet::new(), last_append_us: BTreeMap::new(), rng, links }
     }
 
-    pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
+    pub fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cut.contains(&(from, to))
     }
 
-    pub(crate) fn cut(&mut self, links: impl IntoIterator<Item = (usize, usize)>) {
+    pub fn cut(&mut self, links: impl IntoIterator<Item = (usize, usize)>) {
         self.cut.extend(links);
     }
 
-    pub(crate) fn restore_link(&mut self, one: usize, other: usize) {
+    pub fn restore_link(&mut self, one: usize, other: usize) {
         self.cut.remove(&(one, other));
         self.cut.remove(&(other, one));
     }
 
     /// Restores all links. Loss and long delays stay.
-    pub(crate) fn restore_links(&mut self) {
+    pub fn restore_links(&mut self) {
         self.cut.clear();
     }
 
     /// Restores all links, and ends loss, duplicates and long delays.
-    pub(crate) fn heal(&mut self) {
+    pub fn heal(&mut self) {
         self.restore_links();
-        self.loss_permille = 0;
-        self.duplicate_permille = 0;
-        self.tail_permille = 0;
-        self.late_reply_permille = 0;
+        self.links.loss_permille = 0;
+        self.links.duplicate_permille = 0;
+        self.links.tail_permille = 0;
+        self.links.late_reply_permille = 0;
     }
 
     /// Delay of each copy of a message, in microseconds. Empty: the message is lost.
-    pub(crate) fn delays(&mut self, message: &Message) -> Vec<u64> {
+    pub fn delays(&mut self, message: &Message) -> Vec<u64> {
         let mut delays = Vec::new();
-        if !self.rng.chance_permille(self.loss_permille) {
+        if !self.rng.chance_permille(self.links.loss_permille) {
             delays.push(self.delay());
         }
 
         // A proposal that arrives twice would be two proposals. The streams between members never
         // duplicate messages, and etcd relies on that.
         let is_proposal = message.kind == MessageKind::Prop;
-        if self.rng.chance_permille(self.duplicate_permille) && !is_proposal {
+        if self.rng.chance_permille(self.links.duplicate_permille) && !is_proposal {
             delays.push(self.rng.between(0, 2_000_000));
         }
 
-        if self.late_reply_permille > 0
+        if self.links.late_reply_permille > 0
             && message.kind.is_response()
-            && self.rng.chance_permille(self.late_reply_permille)
+            && self.rng.chance_permille(self.links.late_reply_permille)
         {
             // Other late replies are limited to half an election timeout. Later ones would keep a
             // leader without followers in office, and its lease responses are not confirmed by a
             // quorum.
             let is_vote = matches!(message.kind, MessageKind::VoteResp | MessageKind::PreVoteResp);
-            let late_us = if is_vote { 2_000_000 } else { self.election_us / 2 };
+            let late_us = if is_vote { 2_000_000 } else { self.links.election_us / 2 };
             delays.push(self.rng.between(0, late_us));
         }
 
-        if is_proposal && self.duplicates_proposals {
+        if is_proposal && self.links.duplicates_proposals {
             delays.push(self.delay());
         }
         delays
@@ -99,31 +96,25 @@ impl Network {
 
     /// Without long delays, a link keeps appends in order, as their TCP stream does. A leader sends
     /// its whole window again after each reordering, so catching up would take quadratic time.
-    pub(crate) fn keep_in_order(
-        &mut self,
-        from: usize,
-        to: usize,
-        now_us: u64,
-        delay_us: &mut u64,
-    ) {
+    pub fn keep_in_order(&mut self, from: usize, to: usize, now_us: u64, delay_us: &mut u64) {
         let last_us = self.last_append_us.entry((from, to)).or_default();
-        if self.tail_permille == 0 {
+        if self.links.tail_permille == 0 {
             *last_us = (now_us + *delay_us).max(*last_us + 1);
             *delay_us = *last_us - now_us;
         }
     }
 
-    pub(crate) fn delay(&mut self) -> u64 {
-        let tail = if self.rng.chance_permille(self.tail_permille) {
+    pub fn delay(&mut self) -> u64 {
+        let tail = if self.rng.chance_permille(self.links.tail_permille) {
             self.rng.heavy_tailed(200_000)
         } else {
             0
         };
-        10 + self.rng.between(self.latency_us / 2, self.latency_us * 2) + tail
+        10 + self.rng.between(self.links.latency_us / 2, self.links.latency_us * 2) + tail
     }
 
     /// Draws a partition of `nodes` members, as links to cut. `leader` is the preferred victim.
-    pub(crate) fn draw_partition(
+    pub fn draw_partition(
         rng: &mut Rng,
         nodes: usize,
         leader: Option<usize>,

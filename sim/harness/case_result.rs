@@ -1,12 +1,12 @@
 //! Result of a case.
 
-use crate::event_log::report::{RunStatus, Stats};
-use crate::event_log::tally::EventCounts;
+use crate::report::{RunStatus, Stats};
+use crate::tally::EventCounts;
 
 /// Result of a case.
 #[derive(Clone, Debug)]
 pub struct CaseResult {
-    pub(crate) exit: RunStatus,
+    pub exit: RunStatus,
     pub stats: Stats,
     pub tally: EventCounts,
     /// The invariant that was violated. `None`: the run passed.

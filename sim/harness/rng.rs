@@ -1,6 +1,6 @@
 //! The only source of randomness: SplitMix64, which is small, fast, and the same on every machine.
 
-pub(crate) use norn_words::mix64 as mix;
+pub use norn_words::mix64 as mix;
 
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
@@ -12,12 +12,18 @@ impl Rng {
         rng
     }
 
+    #[expect(clippy::should_implement_trait, reason = "the sequence has no end")]
     pub fn next(&mut self) -> u64 {
         norn_words::splitmix64(&mut self.0)
     }
 
+    /// The whole state, so that a reduced run can go on where the whole run did.
+    pub fn state(&mut self) -> &mut u64 {
+        &mut self.0
+    }
+
     /// Forks an independent RNG: draws from it do not affect this one.
-    pub(crate) fn fork(&mut self, name: u64) -> Rng {
+    pub fn fork(&mut self, name: u64) -> Rng {
         Rng::new(self.next() ^ mix(name))
     }
 
@@ -33,17 +39,17 @@ impl Rng {
     }
 
     /// True with a chance of `n` in a thousand.
-    pub(crate) fn chance_permille(&mut self, n: u64) -> bool {
+    pub fn chance_permille(&mut self, n: u64) -> bool {
         self.below(1000) < n
     }
 
-    pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
+    pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         &from[self.below(from.len() as u64) as usize]
     }
 
     /// A heavy-tailed number: mostly near `typical`, with each doubling half as likely as the one
     /// before.
-    pub(crate) fn heavy_tailed(&mut self, typical: u64) -> u64 {
+    pub fn heavy_tailed(&mut self, typical: u64) -> u64 {
         let doublings = self.next().leading_zeros().min(6);
         let most = typical.max(1) << doublings.saturating_sub(1);
         self.between(typical / 4, most)

@@ -7,22 +7,28 @@ use std::path::Path;
 
 use bincode::{Decode, Encode};
 
-use crate::event_log::history::Failure;
-use crate::event_log::record::TraceRecord;
-use crate::run_plan::options::Options;
+use crate::failure::Failure;
+use crate::record::TraceRecord;
 
 /// Maximum size of a recording. The reader rejects lengths in a corrupt file that would need more.
 const BYTES_MAX: usize = 1 << 30;
 
-#[derive(Clone, Debug, Encode, Decode)]
-pub struct Recording {
+/// Who takes part in a run.
+#[derive(Clone, Debug, Default, Encode, Decode)]
+pub struct Setup {
     /// Number of initial members.
     pub nodes: usize,
     /// Number of member machines. In the cluster tier, client machines are numbered after them.
-    pub(crate) machines: usize,
+    pub machines: usize,
     pub clients: usize,
     pub watchers: usize,
+    /// All parameters, as text.
     pub options: String,
+}
+
+#[derive(Clone, Debug, Encode, Decode)]
+pub struct Recording {
+    pub setup: Setup,
     pub hash: u64,
     pub failure: Option<RecordedFailure>,
     pub records: Vec<TraceRecord>,
@@ -32,7 +38,7 @@ pub struct Recording {
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct RecordedFailure {
     pub invariant: String,
-    pub(crate) detail: String,
+    pub detail: String,
     pub calls: Vec<(usize, u64)>,
     pub watch: Option<(usize, i64, i64)>,
 }
@@ -43,21 +49,17 @@ fn config() -> impl bincode::config::Config {
 
 impl Recording {
     pub fn new(
-        options: &Options,
+        setup: Setup,
         hash: u64,
         failure: Option<&Failure>,
         records: Vec<TraceRecord>,
     ) -> Recording {
         Recording {
-            nodes: options.nodes,
-            machines: options.machines(),
-            clients: options.clients,
-            watchers: options.watchers,
-            options: format!("{options:#?}"),
+            setup,
             hash,
             failure: failure.map(|failure| RecordedFailure {
                 invariant: failure.invariant.to_owned(),
-                detail: crate::event_log::report::collapse_padding(&failure.detail),
+                detail: crate::report::collapse_padding(&failure.detail),
                 calls: failure.calls.clone(),
                 watch: failure.watch,
             }),
@@ -86,7 +88,7 @@ impl Recording {
     }
 
     /// Writes every event as a line of text.
-    pub(crate) fn write_lines(&self, file: &str) -> Result<(), String> {
+    pub fn write_lines(&self, file: &str) -> Result<(), String> {
         let describe = |error: std::io::Error| format!("{file}: {error}");
         let mut out = BufWriter::new(File::create(file).map_err(describe)?);
         for record in &self.records {

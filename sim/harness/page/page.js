@@ -275,6 +275,15 @@ function filters() {
   }
 }
 
+function listCauses() {
+  byId("led").hidden = !run.causes.length;
+  for (const { at, text } of run.causes) {
+    const line = element("li", text);
+    line.onclick = () => goTo(run.all[Math.min(run.at(at), run.all.length - 1)]);
+    byId("causes").append(line);
+  }
+}
+
 function legend() {
   const colours = { leader: "leader", follower: "follower", candidate: "candidate", precandidate: "pre-candidate",
     down: "down", pause: "paused", cut: "link cut", append: "append", reply: "append response", vote: "votes",
@@ -298,6 +307,7 @@ byId("options").textContent = run.options;
 byId("failing").hidden = !run.invariant;
 filters();
 legend();
+listCauses();
 listen();
 setView(run.begin < run.end / 10 ? 0 : run.begin, run.end);
 setCursor((timeline.view[0] + run.end) / 2);
