@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_harness::rng::Rng;
 use norn_proto::etcdserverpb::MoveLeaderRequest;
 use norn_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use norn_server::platform::runtime::simulated as world;
@@ -13,11 +14,11 @@ use norn_server::platform::runtime::simulated::{Clock, CrashKind};
 use super::channel::Channel;
 use super::{Instant, sleep};
 use crate::cluster_tier::standalone::{self, MemberStatus, Observations, SeededEnvironment};
-use crate::rng::Rng;
 
 /// Timeout of [`Cluster::wait_for`] in simulated time, long enough for many elections.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const SKEW_PPM_MAX: i64 = 500_000;
 /// Start of the wall clocks, in seconds since 1970 (2023-11-14).
 const WALL_CLOCK_START_S: u64 = 1_700_000_000;
 
@@ -131,6 +132,26 @@ impl Cluster {
     pub fn heal(&self) {
         self.0.partitions.borrow_mut().clear();
         world::heal_links();
+    }
+
+    /// Makes a member's clock run too fast by so many parts per million, or too slowly if `ppm` is
+    /// negative. 0 ends the skew, but the clock keeps the offset that it has gained.
+    ///
+    /// # Panics
+    /// The clock would run at less than half the true speed, or at more than one and a half times it.
+    pub fn skew_clock(&self, member: usize, ppm: i64) {
+        assert!(ppm.abs() <= SKEW_PPM_MAX, "a skew of {ppm} ppm is beyond {SKEW_PPM_MAX}");
+        world::set_clock_rate(member, ppm);
+    }
+
+    /// Moves a member's clock forward. Its timers and leases expire that much earlier.
+    pub fn jump_clock(&self, member: usize, by: Duration) {
+        world::jump_clock(member, by);
+    }
+
+    /// Sets a member's wall clock back. As on a real machine, its timers do not change.
+    pub fn set_wall_clock_back(&self, member: usize, by: Duration) {
+        world::set_wall_clock_back(member, by);
     }
 
     /// The current leader. If several members believe that they lead, the one with the highest
