@@ -28,7 +28,13 @@ jobs:
       SHARD: ${{ matrix.shard }}/${{ strategy.job-total }}
     steps:
       - uses: actions/checkout@v6
-      - run: cargo sim-optimized sweep --tier "$TIER" --seeds "$SEEDS" --shard "$SHARD" --jobs "$(nproc)" --quiet --keep-going --keep failures
+      - run: cargo sim-optimized sweep --tier "$TIER" --seeds "$SEEDS" --shard "$SHARD" --jobs "$(nproc)" --quiet --keep-going --keep failures --junit results.xml
+      - uses: actions/upload-artifact@v7
+        if: always()
+        with:
+          name: results-${{ matrix.shard }}
+          path: results.xml
+          if-no-files-found: ignore
       - uses: actions/upload-artifact@v7
         if: failure()
         with:

@@ -1,4 +1,5 @@
 # An example: splits a range of seeds over the pods of an indexed Job, and keeps the failing cases on a shared volume.
+# Each line of a pod's output is the result of a seed, in JSON.
 # Set REPOSITORY and COMMIT, and create the claim `norn-sweep`, which all pods must be able to mount.
 apiVersion: batch/v1
 kind: Job
@@ -33,7 +34,7 @@ spec:
               git checkout --quiet "$COMMIT"
 
               let shard=JOB_COMPLETION_INDEX+1
-              cargo sim-optimized sweep --tier "$TIER" --seeds "$SEEDS" --shard "$shard/$SHARDS" --jobs 2 --quiet --keep-going --keep /failures
+              cargo sim-optimized sweep --tier "$TIER" --seeds "$SEEDS" --shard "$shard/$SHARDS" --jobs 2 --format json --keep-going --keep /failures
           resources:
             requests: { cpu: 2, memory: 8Gi }
           volumeMounts:
