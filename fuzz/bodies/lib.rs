@@ -5,37 +5,60 @@
 //! Structured bodies decode their operations from the bytes with `FuzzInput`, so a corpus is plain
 //! files and no input is wasted.
 
-#[cfg(feature = "programs")]
+// A build of some targets uses only a part of the shared helpers.
+#![cfg_attr(not(feature = "all"), allow(dead_code))]
+
+#[cfg(feature = "backup_object")]
 pub mod backup_object;
+#[cfg(feature = "bbolt")]
 pub mod bbolt;
 pub mod canary;
 mod choices;
-#[cfg(feature = "programs")]
+#[cfg(feature = "config")]
 pub mod config;
+#[cfg(feature = "snapshot_file")]
 mod database;
-#[cfg(feature = "programs")]
+#[cfg(feature = "flags")]
 pub mod flags;
-#[cfg(feature = "programs")]
+#[cfg(feature = "gateway_json")]
 pub mod gateway_json;
+#[cfg(feature = "grpc_convert")]
 pub mod grpc_convert;
+#[cfg(feature = "http2")]
 pub mod http2;
 mod memory;
+#[cfg(feature = "mvcc_ops")]
 pub mod mvcc_ops;
+#[cfg(feature = "node_ops")]
 pub mod node_ops;
-#[cfg(feature = "programs")]
+#[cfg(feature = "peer_stream")]
 pub mod peer_stream;
+#[cfg(feature = "raft_cluster")]
 pub mod raft_cluster;
+#[cfg(feature = "raft_log")]
 pub mod raft_log;
+#[cfg(feature = "revision_log")]
 pub mod revision_log;
+#[cfg(feature = "snapshot_file")]
 pub mod snapshot_file;
+#[cfg(any(feature = "revision_log", feature = "snapshot_file"))]
 mod support;
+#[cfg(feature = "wal_frame")]
 pub mod wal_frame;
+#[cfg(any(
+    feature = "revision_log",
+    feature = "snapshot_file",
+    feature = "wal_frame",
+    feature = "wal_replay"
+))]
 mod wal_reference;
+#[cfg(feature = "wal_replay")]
 pub mod wal_replay;
+#[cfg(feature = "grpc_convert")]
 #[path = "../../src/node/tests/it/world.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod world;
-#[cfg(feature = "programs")]
+#[cfg(feature = "x509")]
 pub mod x509;
 
 /// A fuzz target: its body, and how it is tested.
@@ -51,9 +74,10 @@ pub struct FuzzTarget {
     pub cases: u32,
 }
 
-/// Every target, the canary first.
+/// Every target of this build, the canary first.
 pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "canary", body: canary::body, mutant: None, bytes_max: 8, cases: 0 },
+    #[cfg(feature = "wal_frame")]
     FuzzTarget {
         name: "wal_frame",
         body: wal_frame::body,
@@ -61,6 +85,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 400,
         cases: 2000,
     },
+    #[cfg(feature = "wal_replay")]
     FuzzTarget {
         name: "wal_replay",
         body: wal_replay::body,
@@ -68,6 +93,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 600,
         cases: 1000,
     },
+    #[cfg(feature = "raft_log")]
     FuzzTarget {
         name: "raft_log",
         body: raft_log::body,
@@ -75,6 +101,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 600,
         cases: 2000,
     },
+    #[cfg(feature = "raft_cluster")]
     FuzzTarget {
         name: "raft_cluster",
         body: raft_cluster::body,
@@ -82,6 +109,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 1200,
         cases: 300,
     },
+    #[cfg(feature = "revision_log")]
     FuzzTarget {
         name: "revision_log",
         body: revision_log::body,
@@ -89,6 +117,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 700,
         cases: 500,
     },
+    #[cfg(feature = "bbolt")]
     FuzzTarget {
         name: "bbolt",
         body: bbolt::body,
@@ -96,6 +125,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 500,
         cases: 500,
     },
+    #[cfg(feature = "snapshot_file")]
     FuzzTarget {
         name: "snapshot_file",
         body: snapshot_file::body,
@@ -103,6 +133,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 300,
         cases: 2000,
     },
+    #[cfg(feature = "mvcc_ops")]
     FuzzTarget {
         name: "mvcc_ops",
         body: mvcc_ops::body,
@@ -110,6 +141,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 400,
         cases: 300,
     },
+    #[cfg(feature = "node_ops")]
     FuzzTarget {
         name: "node_ops",
         body: node_ops::body,
@@ -117,7 +149,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 300,
         cases: 30,
     },
-    #[cfg(feature = "programs")]
+    #[cfg(feature = "peer_stream")]
     FuzzTarget {
         name: "peer_stream",
         body: peer_stream::body,
@@ -125,6 +157,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 300,
         cases: 2000,
     },
+    #[cfg(feature = "grpc_convert")]
     FuzzTarget {
         name: "grpc_convert",
         body: grpc_convert::body,
@@ -132,6 +165,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 200,
         cases: 100,
     },
+    #[cfg(feature = "http2")]
     FuzzTarget {
         name: "http2",
         body: http2::body,
@@ -139,7 +173,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 400,
         cases: 2000,
     },
-    #[cfg(feature = "programs")]
+    #[cfg(feature = "flags")]
     FuzzTarget {
         name: "flags",
         body: flags::body,
@@ -147,7 +181,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 80,
         cases: 2000,
     },
-    #[cfg(feature = "programs")]
+    #[cfg(feature = "gateway_json")]
     FuzzTarget {
         name: "gateway_json",
         body: gateway_json::body,
@@ -155,7 +189,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 120,
         cases: 2000,
     },
-    #[cfg(feature = "programs")]
+    #[cfg(feature = "config")]
     FuzzTarget {
         name: "config",
         body: config::body,
@@ -163,7 +197,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 120,
         cases: 1000,
     },
-    #[cfg(feature = "programs")]
+    #[cfg(feature = "x509")]
     FuzzTarget {
         name: "x509",
         body: x509::body,
@@ -171,7 +205,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 40,
         cases: 1000,
     },
-    #[cfg(feature = "programs")]
+    #[cfg(feature = "backup_object")]
     FuzzTarget {
         name: "backup_object",
         body: backup_object::body,
