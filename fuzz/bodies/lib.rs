@@ -16,6 +16,8 @@ pub mod canary;
 mod choices;
 #[cfg(feature = "config")]
 pub mod config;
+#[cfg(any(feature = "revision_log", feature = "wal_replay"))]
+mod damage;
 #[cfg(feature = "snapshot_file")]
 mod database;
 #[cfg(feature = "flags")]
@@ -39,6 +41,8 @@ pub mod raft_cluster;
 pub mod raft_log;
 #[cfg(feature = "revision_log")]
 pub mod revision_log;
+#[cfg(any(feature = "revision_log", feature = "wal_replay"))]
+mod seeded;
 #[cfg(feature = "snapshot_file")]
 pub mod snapshot_file;
 #[cfg(any(feature = "revision_log", feature = "snapshot_file"))]

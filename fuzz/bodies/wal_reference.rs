@@ -30,7 +30,7 @@ const WIRE_FIXED32: u64 = 5;
 
 /// A frame begins with a little-endian header. Its low seven bytes are the record's length, and its
 /// top byte describes the padding to a multiple of eight bytes.
-const FRAME_HEADER_BYTES: usize = 8;
+pub(crate) const FRAME_HEADER_BYTES: usize = 8;
 const FRAME_LENGTH_MASK: u64 = 0x00ff_ffff_ffff_ffff;
 /// Set in the header's top byte, together with the padding's length, if there is padding.
 const FRAME_PADDED: u64 = 0x80;
@@ -67,6 +67,13 @@ pub(crate) fn records(file: &[u8], crc: &mut u32) -> (Vec<ReferenceRecord>, u64)
         offset = next_offset;
     }
     (found, offset as u64)
+}
+
+/// The length of the record that a frame's header announces.
+pub(crate) fn record_len(header: &[u8]) -> usize {
+    let header = u64::from_le_bytes(header.try_into().expect("eight bytes"));
+
+    (header & FRAME_LENGTH_MASK) as usize
 }
 
 /// The encoded record in the frame at `offset`, and the offset of the next frame. `None` if the
@@ -199,9 +206,11 @@ pub(crate) fn entry(term: u64, index: u64, payload: &[u8]) -> WalEntry {
     put_varint_field(&mut data, ENTRY_TERM_FIELD, term);
     put_varint_field(&mut data, ENTRY_INDEX_FIELD, index);
 
-    put_tag(&mut data, ENTRY_DATA_FIELD, WIRE_BYTES);
-    put_varint(&mut data, payload.len() as u64);
-    data.extend_from_slice(payload);
+    if !payload.is_empty() {
+        put_tag(&mut data, ENTRY_DATA_FIELD, WIRE_BYTES);
+        put_varint(&mut data, payload.len() as u64);
+        data.extend_from_slice(payload);
+    }
 
     WalEntry { term, index, data: Bytes::from(data) }
 }
