@@ -3,7 +3,11 @@
 //!
 //! The log is driven through the node's public interface. Appends and snapshots arrive as messages
 //! from leaders that follow raft's rules. Storage and apply work is acknowledged late. After every
-//! operation, all cursors and terms are compared.
+//! operation, all cursors and entries are compared. At the end, copies of the follower restart from
+//! a damaged disk, and become the leader.
+
+mod leader;
+mod restart;
 
 use std::collections::VecDeque;
 
@@ -32,6 +36,9 @@ pub fn body(bytes: &[u8]) {
         follower.compare_with_model();
     }
 
+    restart::check_damaged_disks(&follower);
+    leader::check_as_leader(&follower);
+
     while follower.complete_append() || follower.complete_apply() {
         follower.compare_with_model();
     }
@@ -39,6 +46,7 @@ pub fn body(bytes: &[u8]) {
     let model = &follower.model;
     let expected = model.committed.max(model.applied);
     assert_eq!(follower.raw.applied().0, expected, "a committed entry is never applied");
+    assert!(follower.due_acks.is_empty(), "never acknowledged: {:?}", follower.due_acks);
 }
 
 /// A naive log. `base` is the index of the last compacted entry.
@@ -116,19 +124,20 @@ impl FollowerModel {
         FollowerModel { log, committed: committed.max(base), applying: base, applied: base }
     }
 
-    /// Handles an append. If it is rejected, returns the hint for the leader: index and term.
+    /// Handles an append. Returns the index to acknowledge, or the hint of a rejection: index and
+    /// term.
     fn append(
         &mut self,
         prev: u64,
         prev_term: u64,
         entries: &[Entry],
         commit: u64,
-    ) -> Option<(u64, u64)> {
+    ) -> Result<u64, (u64, u64)> {
         if prev < self.committed {
-            return None;
+            return Ok(self.committed);
         }
         if self.log.term(prev) != Some(prev_term) {
-            return Some(self.rejection_hint(prev, prev_term));
+            return Err(self.rejection_hint(prev, prev_term));
         }
 
         let differs = |entry: &Entry| self.log.term(entry.index.0) != Some(entry.term.0);
@@ -140,7 +149,7 @@ impl FollowerModel {
 
         let last_matching = prev + entries.len() as u64;
         self.committed = self.committed.max(commit.min(last_matching));
-        None
+        Ok(last_matching)
     }
 
     /// The last index up to `prev` whose term is at most `prev_term`, and that term.
@@ -178,6 +187,8 @@ struct Follower {
     appends: VecDeque<Message>,
     /// Apply work that has not completed, oldest first.
     applies: VecDeque<Message>,
+    /// The indexes of the acknowledgements that the follower has yet to emit, oldest first.
+    due_acks: VecDeque<u64>,
 
     /// The log of the leader of `term`.
     leader: NaiveLog,
@@ -201,6 +212,7 @@ impl Follower {
             disk_hard_state: HardState::default(),
             appends: VecDeque::new(),
             applies: VecDeque::new(),
+            due_acks: VecDeque::new(),
             leader: log,
             leader_commit: 1,
             term: 1,
@@ -250,23 +262,16 @@ impl Follower {
         self.term += 1 + choices.below(2) as u64;
 
         let copies_follower = choices.bool();
-        if copies_follower && self.has_all_committed_entries() {
+        if copies_follower && self.last_matching_index() >= self.leader_commit {
             let log = &self.model.log;
-            self.leader.entries = log.range(self.leader.base + 1, log.last());
+            self.leader.truncate(self.leader_commit);
+            self.leader.append(&log.range(self.leader_commit + 1, log.last()));
         }
 
         let uncommitted = self.leader.last() - self.leader_commit;
         let kept = choices.below(uncommitted as usize + 1) as u64;
         self.leader.truncate(self.leader_commit + kept);
         self.extend_leader_log(1);
-    }
-
-    /// Whether the follower's log has every committed entry of the leader's, uncompacted.
-    fn has_all_committed_entries(&self) -> bool {
-        let log = &self.model.log;
-        log.last() >= self.leader_commit
-            && log.base <= self.leader.base
-            && log.entry(self.leader_commit) == self.leader.entry(self.leader_commit)
     }
 
     fn message(&self, kind: MessageKind, from: NodeId) -> Message {
@@ -290,7 +295,7 @@ impl Follower {
         let entries = self.leader.range(prev + 1, (prev + count).min(self.leader.last()));
         let commit = self.leader_commit.saturating_sub(choices.below(3) as u64);
 
-        let rejection = self.model.append(prev, prev_term, &entries, commit);
+        let response = self.model.append(prev, prev_term, &entries, commit);
         let message = Message {
             index: Index(prev),
             log_term: Term(prev_term),
@@ -300,8 +305,9 @@ impl Follower {
         };
         self.raw.step(message).expect("a leader's message");
 
-        if let Some((hint, hint_term)) = rejection {
-            self.check_rejection(prev, hint, hint_term);
+        match response {
+            Ok(index) => self.due_acks.push_back(index),
+            Err((hint, hint_term)) => self.check_rejection(prev, hint, hint_term),
         }
     }
 
@@ -315,11 +321,6 @@ impl Follower {
     }
 
     fn send_heartbeat(&mut self, choices: &mut FuzzInput<'_>) {
-        // `last_matching_index` compares the logs from the leader's first entry on.
-        if self.model.log.base > self.leader.base {
-            return;
-        }
-
         // A leader sends no commit index beyond the entries that it knows to match.
         let commit_max = self.leader_commit.min(self.last_matching_index());
         let commit = commit_max.saturating_sub(choices.below(2) as u64);
@@ -335,7 +336,8 @@ impl Follower {
         let log = &self.model.log;
         let last_in_both = self.leader.last().min(log.last());
 
-        let mut index = self.leader.base;
+        // Compacted entries are committed, so every leader has them.
+        let mut index = log.base;
         while index < last_in_both && self.leader.entry(index + 1) == log.entry(index + 1) {
             index += 1;
         }
@@ -350,6 +352,7 @@ impl Follower {
         let term = self.leader.term(index).expect("an index of the leader's log");
 
         self.model.restore(index, term);
+        self.due_acks.push_back(self.model.committed);
         let message = Message {
             snapshot: Some(Box::new(snapshot(index, term))),
             ..self.message(MessageKind::Snap, LEADER)
@@ -410,7 +413,7 @@ impl Follower {
         while self.raw.has_ready() {
             for message in self.raw.ready().messages {
                 match message.to {
-                    NodeId::LOCAL_APPEND_THREAD => self.appends.push_back(message),
+                    NodeId::LOCAL_APPEND_THREAD => self.queue_append(message),
                     NodeId::LOCAL_APPLY_THREAD => self.queue_apply(message),
                     _ => sent.push(message),
                 }
@@ -419,6 +422,17 @@ impl Follower {
 
         self.check_queued_appends();
         sent
+    }
+
+    /// Queues storage work. Its acknowledgements name exactly the entries that were compared.
+    fn queue_append(&mut self, work: Message) {
+        for response in &work.responses {
+            if response.kind == MessageKind::AppResp && !response.reject {
+                assert_eq!(Some(response.index.0), self.due_acks.pop_front(), "acknowledged");
+            }
+        }
+
+        self.appends.push_back(work);
     }
 
     /// Checks that the disk will have the follower's log once all storage work has completed.
@@ -552,12 +566,12 @@ impl Follower {
 
     /// Restarts the follower with only the state of its disk.
     fn crash(&mut self) {
-        let base = snapshot(self.disk.base, self.disk.base_term);
-        let storage = MemStorage::recovered(base, self.disk_hard_state, self.disk.entries.clone());
+        let storage = restart::recover(&self.disk, self.disk_hard_state);
         self.raw = RawNode::new(config(self.settings), storage).expect("what it had written");
 
         self.appends.clear();
         self.applies.clear();
+        self.due_acks.clear();
         self.model = FollowerModel::new(self.disk.clone(), self.disk_hard_state.commit.0);
     }
 
@@ -566,16 +580,23 @@ impl Follower {
         let model = &self.model;
         assert_eq!(raw.committed().0, model.committed, "committed");
         assert_eq!(raw.applied().0, model.applied, "applied");
-        assert_eq!(raw.last_index().0, model.log.last(), "last");
+        assert_has_log(raw, &model.log);
 
         assert!(model.applied <= model.applying && model.applying <= model.committed);
         assert!(model.committed <= model.log.last(), "committed beyond the end");
         assert!(model.log.base <= model.applied.max(model.committed));
+    }
+}
 
-        for index in model.log.base..=model.log.last() + 1 {
-            let term = raw.term_at(Index(index)).map(|term| term.0);
-            assert_eq!(term, model.log.term(index), "term at {index}");
-        }
+/// Asserts that a node has the entries and terms of `log`, and none before or after them.
+fn assert_has_log(raw: &RawNode, log: &NaiveLog) {
+    assert_eq!(raw.first_index().0, log.base + 1, "first");
+    assert_eq!(raw.last_index().0, log.last(), "last");
+
+    for index in log.base - 1..=log.last() + 1 {
+        let term = raw.term_at(Index(index)).map(|term| term.0);
+        assert_eq!(term, log.term(index), "term at {index}");
+        assert_eq!(raw.entry(Index(index)), log.entry(index), "entry {index}");
     }
 }
 
@@ -588,14 +609,16 @@ fn snapshot(index: u64, term: u64) -> Snapshot {
 }
 
 /// Configuration of the follower. `settings` selects how many bytes are handed to the application
-/// at once: practically all, 60, or one entry at a time.
+/// at once: practically all, 60, or one entry at a time. It selects the size of a message too.
 fn config(settings: u8) -> Config {
     let committed_bytes_max = [1 << 20, 60, 1][usize::from(settings) % 3];
+    let message_bytes_max = [1 << 20, 90, 40][usize::from(settings) / 3 % 3];
     Config {
         async_storage_writes: true,
         check_quorum: false,
         pre_vote: false,
         committed_bytes_max,
+        message_bytes_max,
         ..Config::new(SELF, 3)
     }
 }
