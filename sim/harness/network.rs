@@ -6,11 +6,24 @@ use norn_raft::{Message, MessageKind};
 
 use crate::rng::Rng;
 
+/// The most appends that a link reorders, of those that are sent at one instant.
+const REORDERED_BURST_MAX: usize = 32;
+
+/// The appends that a link has carried.
+#[derive(Default)]
+struct Appends {
+    /// When the last one arrives.
+    arrival_us: u64,
+    /// When the last burst was sent, and its length.
+    burst_us: u64,
+    burst_len: usize,
+    has_had_long_burst: bool,
+}
+
 pub struct Network {
     /// Links that are cut, as (from, to).
     cut: BTreeSet<(usize, usize)>,
-    /// When the last append on each link arrives.
-    last_append_us: BTreeMap<(usize, usize), u64>,
+    appends: BTreeMap<(usize, usize), Appends>,
     rng: Rng,
     links: Links,
 }
@@ -32,7 +45,7 @@ pub struct Links {
 
 impl Network {
     pub fn new(links: Links, rng: Rng) -> Network {
-        Network { cut: BTreeSet::new(), last_append_us: BTreeMap::new(), rng, links }
+        Network { cut: BTreeSet::new(), appends: BTreeMap::new(), rng, links }
     }
 
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
@@ -94,13 +107,19 @@ impl Network {
         delays
     }
 
-    /// Without long delays, a link keeps appends in order, as their TCP stream does. A leader sends
-    /// its whole window again after each reordering, so catching up would take quadratic time.
+    /// A link keeps appends in order, as their TCP stream does. Only a run with long delays reorders
+    /// them, and only until a long burst: a leader sends its whole window again after each
+    /// reordering, so catching up would take quadratic time.
     pub fn keep_in_order(&mut self, from: usize, to: usize, now_us: u64, delay_us: &mut u64) {
-        let last_us = self.last_append_us.entry((from, to)).or_default();
-        if self.links.tail_permille == 0 {
-            *last_us = (now_us + *delay_us).max(*last_us + 1);
-            *delay_us = *last_us - now_us;
+        let link = self.appends.entry((from, to)).or_default();
+
+        link.burst_len = if link.burst_us == now_us { link.burst_len + 1 } else { 1 };
+        link.burst_us = now_us;
+        link.has_had_long_burst |= link.burst_len > REORDERED_BURST_MAX;
+
+        if self.links.tail_permille == 0 || link.has_had_long_burst {
+            link.arrival_us = (now_us + *delay_us).max(link.arrival_us + 1);
+            *delay_us = link.arrival_us - now_us;
         }
     }
 
