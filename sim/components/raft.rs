@@ -246,7 +246,8 @@ impl Group {
 
         self.cause = step;
         if let Some(name) = step.name() {
-            self.steps.record(name, at as u64 + 1);
+            let is_of_network = matches!(step, Step::Lose | Step::Duplicate | Step::Heal);
+            self.steps.record_action(name, (!is_of_network).then_some(at));
         }
 
         let draw = self.rng.next();

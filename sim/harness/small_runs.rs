@@ -134,10 +134,18 @@ impl Steps {
         log.kept.as_ref().is_none_or(|kept| kept.contains(&number))
     }
 
-    /// Records an action or an observation, with a number such as that of a member.
+    /// Records an action or an observation, with a number such as a revision.
     pub fn record(&self, name: &str, detail: u64) {
         self.fold(mix(name.len() as u64) ^ detail);
         self.0.borrow_mut().record(EventKind::Step, || format!("{name} {detail}"));
+    }
+
+    /// Records an action of one member, or of none.
+    pub fn record_action(&self, name: &str, node: Option<usize>) {
+        self.fold(mix(name.len() as u64) ^ node.map_or(u64::MAX, |node| node as u64));
+
+        let text = || node.map_or(name.to_owned(), |node| format!("{name} (n{})", node + 1));
+        self.0.borrow_mut().record(EventKind::Step, text);
     }
 
     /// Adds to the hash by which two runs of a seed are compared.

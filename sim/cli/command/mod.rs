@@ -18,7 +18,7 @@ use norn_harness::report::RunStatus;
 use crate::cli::args::{Args, Command};
 use crate::cli::runner::Runner;
 use crate::cli::{coverage, mutants, regressions};
-use crate::run_plan::case::Case;
+use crate::run_plan::case::{Case, Tier};
 use crate::run_plan::description::CaseDescription;
 
 /// The commit that this program was built from.
@@ -91,6 +91,12 @@ fn run_verbosely(args: &Args, runner: &Runner, case: &Case) -> Result<CaseResult
     // A long run has too many faults to list, and its events would take gigabytes.
     let lists_faults = !args.is_quiet && !case.choices.has_duration();
 
+    // The cluster's setup would mislead if a small simulation fails before it runs.
+    let has_small_runs = case.tier == Tier::Core && case.options().has_components();
+    if !has_small_runs {
+        print_setup(args, case);
+    }
+
     let (ran, records) = if lists_faults || args.trace.is_some() {
         let (ran, recording) = runner.record(case)?;
         args.trace.iter().try_for_each(|file| recording.write_lines(file))?;
@@ -99,15 +105,12 @@ fn run_verbosely(args: &Args, runner: &Runner, case: &Case) -> Result<CaseResult
         (runner.run_and_explain(case)?, Vec::new())
     };
 
-    // A small simulation has neither the seed's cluster nor its faults.
     if args.is_quiet || ran.stats.small_run.is_some() {
         return Ok(ran);
     }
 
-    if args.has_details {
-        println!("{:#?}", case.options());
-    } else {
-        print!("{}", CaseDescription(case));
+    if has_small_runs {
+        print_setup(args, case);
     }
     if lists_faults {
         print_injected(&records);
@@ -115,6 +118,14 @@ fn run_verbosely(args: &Args, runner: &Runner, case: &Case) -> Result<CaseResult
         println!("injected: {}", ran.tally.injected_faults());
     }
     Ok(ran)
+}
+
+fn print_setup(args: &Args, case: &Case) {
+    match (args.is_quiet, args.has_details) {
+        (true, _) => {}
+        (false, false) => print!("{}", CaseDescription(case)),
+        (false, true) => println!("{:#?}", case.options()),
+    }
 }
 
 /// Prints the faults of a run, and the steps of its rules, outages, overlaps and scenarios.

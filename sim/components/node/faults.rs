@@ -420,10 +420,10 @@ impl<'a> FaultyCluster<'a> {
         }
     }
 
-    /// Records a step with the number of its member, counted from 1.
+    /// Records a step with its member.
     pub(super) fn record(&self, name: &'static str, member: u64) {
         let position = self.members.iter().position(|id| *id == member);
-        self.steps.record(name, position.map_or(0, |position| position as u64 + 1));
+        self.steps.record_action(name, position);
     }
 
     pub(super) fn isolate(&mut self, member: u64) {
@@ -497,7 +497,7 @@ impl<'a> FaultyCluster<'a> {
 
     /// Ends all faults.
     pub(super) fn heal(&mut self) {
-        self.steps.record("heal", 0);
+        self.steps.record_action("heal", None);
         self.cluster.blocked_links.clear();
         self.resume();
         self.run_delayed_turns();
