@@ -18,6 +18,8 @@ mod survey;
 mod takeover;
 mod unused;
 
+pub use identity::terms_of_checkpoint;
+
 use norn_knobs::sometimes;
 use norn_raft::{Config as RaftConfig, Index, NodeId, Snapshot, Term, codec};
 use norn_storage::identity::Identity as StoreIdentity;
@@ -58,6 +60,7 @@ use crate::snapshot::import::execute_ops;
 use crate::snapshot::received::ReceivedDatabases;
 use crate::snapshot::validation::DatabaseSummary;
 use crate::state::State;
+use crate::state::terms::Terms;
 use crate::turn::Turn;
 use crate::{Node, Reader, Time};
 
@@ -363,7 +366,15 @@ fn resume<D: Disk, R: Reader>(
         files.remove_restored_database(file)?;
     }
 
-    let identity = restart(files.disk, config, wal, applied, &restored.members, &mut files.notes)?;
+    let mut identity =
+        restart(files.disk, config, wal, applied, &restored.members, &mut files.notes)?;
+
+    // The peer's state may come from other entries than the WAL has. A checkpoint keeps the next
+    // start from reading their terms again.
+    if source == StateSource::Fetched {
+        identity.terms = Terms::default();
+        identity.wants_checkpoint |= !config.is_offline();
+    }
     Ok(((revisions, restored), identity))
 }
 

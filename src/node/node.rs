@@ -11,7 +11,7 @@ mod image;
 mod inspect;
 mod install_snapshot;
 mod read_steps;
-mod repair;
+pub(crate) mod repair;
 pub(crate) mod resource_usage;
 
 pub use between_turns::ShortRange;
@@ -33,7 +33,7 @@ use crate::members::Member;
 use crate::peers::catch_up::WalCatchUp;
 use crate::peers::failover::{self, Failover};
 use crate::peers::filter::{
-    PeerFilter, needs_bootstrap_check, stop_after_mixing_logs, stop_if_snapshot_conflicts,
+    PeerFilter, needs_bootstrap_check, stop_after_mixing_logs, stop_if_terms_conflict,
     term_of_vote_request,
 };
 use crate::peers::health::Health;
@@ -147,7 +147,7 @@ impl<R: Reader> Node<R> {
             }
             NodeInput::SnapshotReceived { mut message, file } => {
                 let is_admitted = self.peer_filter.check(turn, &log.raft, state, &message).is_ok()
-                    && !stop_if_snapshot_conflicts(turn, state, &message);
+                    && !stop_if_terms_conflict(turn, state, &message);
                 // The field held the stamp of the sender's log, which raft must not see.
                 message.vote = NodeId::NONE;
 
@@ -220,6 +220,7 @@ impl<R: Reader> Node<R> {
 
         for message in &mut ready.messages {
             self.state.log_id.stamp(&self.log.raft, message);
+            self.state.terms.stamp(message);
         }
         ready.deadline = self.deadline();
 
@@ -529,6 +530,10 @@ impl<R: Reader> Node<R> {
             {
                 log.step_peer(turn, request);
             }
+            return;
+        }
+
+        if stop_if_terms_conflict(turn, state, &message) {
             return;
         }
 

@@ -190,6 +190,16 @@ pub(super) fn restart<D: Disk>(
     Ok(Identity { id, cluster_id, log_id, terms, raft, wal, saved, evidence, wants_checkpoint })
 }
 
+/// The terms that the newest checkpoint records, for a directory that cannot be opened.
+pub fn terms_of_checkpoint(disk: &impl DiskRead, config: &Config) -> Terms {
+    let names = disk.list(&config.snap_dir).unwrap_or_default();
+    let newest = names.iter().filter_map(|name| SnapName::parse(name)).max();
+
+    let snapshot =
+        newest.and_then(|name| read_snapshot(disk, &name.file(&config.snap_dir)).ok()?);
+    Terms::from_json(&snapshot.unwrap_or_default().data)
+}
+
 /// Reads a snapshot file. `None` if it is missing or corrupt. The WAL's snapshot record has the
 /// member ids too.
 pub(super) fn read_snapshot<D: DiskRead>(

@@ -19,7 +19,7 @@ use crate::error::boot::BootError;
 use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::continuity::CONTRADICTED;
 use crate::snapshot::import::{execute_ops, import};
-use crate::snapshot::replace::{clear_leftovers, remove_store};
+use crate::snapshot::replace::{clear_leftovers, keep_contradicted_store, remove_store};
 use crate::state::restored::RestoredState;
 
 const IMPORTED_NOTE: &str = "imported etcd's database; the old file can be removed";
@@ -91,7 +91,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     /// Quarantines the store for good, because it may have writes that no other member has.
     pub(super) fn keep_contradicted(&mut self, reason: &str) -> Result<(), DiskError> {
         let store = &self.config.rev_dir;
-        let to = quarantine::keep_contradicted(self.disk, &self.config.quarantine_dir(), store)?;
+        let to = keep_contradicted_store(self.disk, self.config)?;
         self.note_quarantine(store, &to, reason);
         Ok(())
     }

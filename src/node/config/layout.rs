@@ -69,7 +69,7 @@ impl Config {
 
     /// A marker that a majority holds other data than this store. It is among the store's files, so
     /// whatever replaces the store removes it.
-    pub(crate) fn contradicted_marker(&self) -> FileName {
+    pub fn contradicted_marker(&self) -> FileName {
         self.rev_dir.join("contradicted")
     }
 

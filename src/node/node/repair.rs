@@ -157,7 +157,11 @@ impl<R: Reader> Node<R> {
 }
 
 /// Durably creates a marker file. `text` is for the operator, and is left out on a full disk.
-fn write_marker(disk: &mut impl Disk, file: FileName, text: &'static str) -> Result<(), DiskError> {
+pub(crate) fn write_marker(
+    disk: &mut impl Disk,
+    file: FileName,
+    text: &'static str,
+) -> Result<(), DiskError> {
     // Only the file's existence matters, and that needs no space.
     disk.execute(&DiskOp::Create { file: file.clone() })?;
     disk.execute(&DiskOp::SyncDir { dir: file.parent() })?;

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use crate::Reader;
 use crate::log::BOOTSTRAP_TERM;
 use crate::state::State;
-use crate::state::terms::Terms;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
 
@@ -162,22 +161,19 @@ pub(crate) fn stop_after_mixing_logs(turn: &mut Turn, raft: &RawNode) {
     ));
 }
 
-/// Stops the node if the message has a snapshot that would overwrite other committed entries. Raft
-/// compares no entry for a snapshot. Returns whether the node has stopped.
-pub(crate) fn stop_if_snapshot_conflicts<R: Reader>(
+/// Stops the node if a leader's message continues other entries than this member has committed.
+/// Raft compares only the numbers of terms, and for a snapshot nothing. Returns whether it stops.
+pub(crate) fn stop_if_terms_conflict<R: Reader>(
     turn: &mut Turn,
     state: &State<R>,
     message: &Message,
 ) -> bool {
-    let Some(snapshot) = &message.snapshot else { return false };
-    let Some(index) = state.terms.first_conflict(&Terms::from_json(&snapshot.data)) else {
-        return false;
-    };
+    let Some(index) = state.terms.conflict_with(message) else { return false };
 
     turn.fail(&format!(
-        "the snapshot of leader {leader} has another entry at index {index} than member {id} has \
-         committed, as after a rollback of the other members' disks. This member may have the last \
-         copy of some writes, so keep its files; {DIVERGED}",
+        "leader {leader} has another entry at index {index} than member {id} has committed, as \
+         after a rollback of disks. This member may have the last copy of some writes, so keep its \
+         files; {DIVERGED}",
         leader = message.from,
         id = state.id,
     ));

@@ -22,13 +22,14 @@ use norn_mvcc::Revision;
 use norn_storage::revlog::{
     AppendId, CheckpointTicket, RevisionLog, RevisionRecord, Table, TableRecord,
 };
-use norn_storage::{Disk, DiskOp, DiskRead, FileName, quarantine};
+use norn_storage::{Disk, DiskError, DiskOp, DiskRead, FileName, quarantine};
 
 use crate::backend::Backend;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
 use crate::members::recorded::{Note, RecordedMembership};
+use crate::node::repair::write_marker;
 use crate::snapshot::Snapshots;
 use crate::snapshot::continuity::{CONTRADICTED, Continuity};
 use crate::snapshot::import::{Import, execute_ops, import};
@@ -280,7 +281,7 @@ impl<R: Reader> Snapshots<R> {
         };
         if let Some(reason) = &contradiction {
             let dir = &turn.config.rev_dir;
-            let kept = quarantine::keep_contradicted(disk, &turn.config.quarantine_dir(), dir)?;
+            let kept = keep_contradicted_store(disk, &turn.config)?;
 
             let fields = vec![
                 ("from", dir.to_string()),
@@ -411,4 +412,15 @@ pub(crate) fn remove_store<D: Disk>(disk: &mut D, config: &Config) -> Result<(),
     let dir = from.parent();
     execute_ops(disk, &[DiskOp::Rename { from, to }, DiskOp::SyncDir { dir }])?;
     clear_leftovers(disk, config)
+}
+
+/// Moves the store into quarantine for good, and returns its new name. It carries the marker, by
+/// which `nornutl recover` knows that it has another history than its peers.
+pub(crate) fn keep_contradicted_store<D: Disk>(
+    disk: &mut D,
+    config: &Config,
+) -> Result<FileName, DiskError> {
+    write_marker(disk, config.contradicted_marker(), "")?;
+
+    quarantine::keep_contradicted(disk, &config.quarantine_dir(), &config.rev_dir)
 }

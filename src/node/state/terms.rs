@@ -4,13 +4,16 @@
 //! indexes and revisions after that. A compaction then removes all other evidence. The term may
 //! have the same number on both sides, so its first request is recorded too, which has a unique ID.
 //!
-//! The record travels in the data of Raft's snapshots, and in the snapshots for clients. etcd and
-//! Norn 0.5 drop it, so it may cover less of the log, but it is never wrong.
+//! The record travels in the data of Raft's snapshots, and in the snapshots for clients. An append
+//! names one entry of it, in a field that etcd ignores. etcd and Norn 0.5 keep no record, so it may
+//! cover only a part of the log.
 
 use std::collections::VecDeque;
 
-use norn_raft::Entry;
+use norn_raft::{Entry, Index, Message, MessageKind};
 use serde::{Deserialize, Serialize};
+
+use crate::log::BOOTSTRAP_TERM;
 
 /// Maximum number of recorded entries, of which a term has up to two.
 const ENTRIES_MAX: usize = 256;
@@ -63,7 +66,8 @@ impl Terms {
         let is_request = !entry.data.is_empty();
         let is_first = match self.entries.back() {
             Some(last) if last.term == term => last.crc.is_none() && is_request,
-            _ => term > self.after_term,
+            // Each member writes the entries of the bootstrap by itself, so their bytes may differ.
+            _ => term > self.after_term.max(BOOTSTRAP_TERM.0),
         };
         if !is_first {
             return;
@@ -76,6 +80,42 @@ impl Terms {
             self.after_term = self.entries[0].term;
             self.entries.retain(|entry| entry.term > self.after_term);
         }
+    }
+
+    /// Makes an append name the first request of the term that it continues, if that is known: its
+    /// distance from the first new entry, and its checksum.
+    pub(crate) fn stamp(&self, message: &mut Message) {
+        if message.kind != MessageKind::App {
+            return;
+        }
+
+        let previous = self.entries.iter().rfind(|entry| entry.index <= message.index.0);
+        if let Some(&RecordedEntry { term, index, crc: Some(crc) }) = previous
+            && term == message.log_term.0
+            && let Ok(distance) = u32::try_from(message.index.0 + 1 - index)
+        {
+            message.reject_hint = Index(u64::from(distance) << 32 | u64::from(crc));
+        }
+    }
+
+    /// The index at which a leader's append or snapshot shows another entry than this log has.
+    pub(crate) fn conflict_with(&self, message: &Message) -> Option<u64> {
+        if let Some(snapshot) = &message.snapshot {
+            return self.first_conflict(&Terms::from_json(&snapshot.data));
+        }
+
+        let stamp = message.reject_hint.0;
+        let back = (stamp >> 32).checked_sub(1).filter(|_| message.kind == MessageKind::App)?;
+        let index = message.index.0.checked_sub(back)?;
+        let named = RecordedEntry { term: message.log_term.0, index, crc: Some(stamp as u32) };
+
+        let is_covered = named.term > self.after_term && index <= self.until;
+        (is_covered && !self.entries.iter().rev().any(|own| *own == named)).then_some(index)
+    }
+
+    /// Whether this is the record of a state that ends at this entry.
+    pub(crate) fn ends_at(&self, index: u64) -> bool {
+        self.until == index
     }
 
     /// The first index at which the two logs are known to have different entries.
@@ -95,7 +135,7 @@ impl Terms {
 
 #[cfg(test)]
 mod tests {
-    use norn_raft::{Index, Term};
+    use norn_raft::Term;
     use proptest::prelude::*;
 
     use super::*;
@@ -103,7 +143,7 @@ mod tests {
     /// Appends a term for each number: an empty entry, and so many requests by `writer`.
     fn append_terms(log: &mut Vec<Entry>, requests: &[usize], writer: &str) {
         for count in requests {
-            let term = Term(log.last().map_or(1, |last| last.term.0 + 1));
+            let term = Term(log.last().map_or(2, |last| last.term.0 + 1));
 
             for number in 0..=*count {
                 let index = Index(log.len() as u64 + 1);
@@ -123,6 +163,44 @@ mod tests {
         Terms::from_json(object.as_bytes())
     }
 
+    fn append_after(entry: &Entry, leader: &Terms) -> Message {
+        let Entry { index, term: log_term, .. } = *entry;
+        let mut message = Message { kind: MessageKind::App, index, log_term, ..Message::default() };
+
+        leader.stamp(&mut message);
+        message
+    }
+
+    #[test]
+    fn append_reveals_another_term_of_the_same_number() {
+        let [survivor, rolled_back] = ["a", "b"].map(|writer| {
+            let mut log = Vec::new();
+            append_terms(&mut log, &[2], "both");
+            append_terms(&mut log, &[3], writer);
+            log
+        });
+
+        let append = append_after(&rolled_back[6], &record(&rolled_back));
+        assert_eq!(record(&survivor).conflict_with(&append), Some(5));
+        assert_eq!(record(&survivor[..4]).conflict_with(&append), None);
+    }
+
+    #[test]
+    fn entries_of_the_bootstrap_may_differ() {
+        let [one, other] = ["named", "unnamed"].map(|data| {
+            let mut log = vec![Entry {
+                term: BOOTSTRAP_TERM,
+                index: Index(1),
+                data: data.into(),
+                ..Entry::default()
+            }];
+            append_terms(&mut log, &[2], "both");
+            record(&log)
+        });
+
+        assert_eq!(one.first_conflict(&other), None);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
@@ -140,6 +218,10 @@ mod tests {
             });
             prop_assert_eq!(one.first_conflict(&other), None);
             prop_assert_eq!(one.first_conflict(&record(&log)), None);
+
+            for entry in &log {
+                prop_assert_eq!(other.conflict_with(&append_after(entry, &one)), None);
+            }
         }
 
         #[test]

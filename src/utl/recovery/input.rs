@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use norn_membership::{EpochStart, Lineage, Position, shell_path};
-use norn_node::{Member, terms_of_database};
+use norn_node::{Config, Member, terms_of_checkpoint, terms_of_database};
+use norn_storage::DiskRead as _;
 
 use super::backup::{Restored, Timeline};
 use super::candidate::Candidate;
@@ -122,6 +123,7 @@ impl RecoveryInput {
         contents.is_damaged = salvaged.is_some();
         if let Some(salvaged) = &salvaged {
             contents.lost_revisions.clone_from(&salvaged.report.lost_revisions);
+            read_history_of_damaged(&paths, &mut contents);
         } else {
             read_committed(&paths, &mut contents)?;
         }
@@ -300,6 +302,15 @@ fn salvage(
     };
 
     Ok((candidate, database, salvaged))
+}
+
+/// Reads what the files beside a salvaged store record about its history.
+fn read_history_of_damaged(paths: &DataDirPaths, contents: &mut Contents) {
+    let disk = LayeredDisk::plain(paths.clone());
+    let config = Config::offline();
+
+    contents.terms = terms_of_checkpoint(&disk, &config);
+    contents.has_diverged |= matches!(disk.len(&config.contradicted_marker()), Ok(Some(_)));
 }
 
 /// Reads what a member knows to be committed.

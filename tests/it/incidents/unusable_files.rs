@@ -81,11 +81,11 @@ fn unfinished_restore_is_not_taken_for_an_empty_directory() {
 const EQUAL_WRITES: &str = "for n in $(seq 6); do nornctl put small $n; done";
 
 /// Only the third member, which is stopped, has the key `precious`. The others were rolled back,
-/// and have run `later_writes` in its place. They can send it only a snapshot.
-fn site_with_rolled_back_majority(later_writes: &str) -> Site {
+/// and have run `later_writes` in its place.
+fn site_with_rolled_back_majority(later_writes: &str, catch_up_entries: u64) -> Site {
     let mut site = Site::prepare(Mode::Join, 3, std::time::Duration::ZERO);
     site.set_all("snapshot-count", 5);
-    site.set_all("snapshot-catchup-entries", 1);
+    site.set_all("snapshot-catchup-entries", catch_up_entries);
     site.bootstrap();
     site.writer.stop();
 
@@ -111,7 +111,7 @@ fn site_with_rolled_back_majority(later_writes: &str) -> Site {
     site.run_until_accepted(EQUAL_WRITES);
     site.run_until_accepted(later_writes);
 
-    // These writes outweigh the store, so the log does not keep them for the third member.
+    // These writes outweigh the store, so only `catch_up_entries` keeps them in the log.
     site.shell.sh("for n in $(seq 20); do printf %050000d $n | nornctl put large; done");
     site.shell.sh(&format!("nornctl compaction --physical {}", site.revision_at(0)));
     site.shell.sh("for n in $(seq 12); do nornctl put small $n; done");
@@ -124,6 +124,7 @@ fn store_whose_records_a_snapshot_contradicts_is_kept() {
     // The records have the same lengths on both sides, and the last one is equal.
     let mut site = site_with_rolled_back_majority(
         "nornctl put otherkey other-side && nornctl put heartbeat alive",
+        1,
     );
 
     let data_dir = site.hosts[2].data_dir();
@@ -133,11 +134,32 @@ fn store_whose_records_a_snapshot_contradicts_is_kept() {
 
     let kept = data_dir.join("member/quarantine/contradicted-1-rev");
     site.shell.sh(&format!("grep -rqa only-on-n3 {}", kept.display()));
+
+    // This is the runbook's step.
+    site.kill_hosts(0..3);
+    site.shell.sh(&format!(
+        "mkdir -p other-side/member && cp -a {} other-side/member/rev",
+        kept.display()
+    ));
+
+    let copies = format!("{} other-side", site.hosts[0].data_dir().display());
+    let output = site.run(&format!("nornutl recover {copies} --data-dir new"));
+    assert!(!output.stdout.contains("No write"), "{output:?}");
 }
 
 #[test]
-fn rollback_is_found_after_a_compaction_has_removed_the_repeated_revisions() {
-    let mut site = site_with_rolled_back_majority("nornctl put large 1 && nornctl put large 2");
+fn snapshot_reveals_a_rollback_whose_repeated_revisions_are_compacted() {
+    assert_compacted_rollback_is_found(1);
+}
+
+#[test]
+fn append_reveals_a_rollback_whose_repeated_revisions_are_compacted() {
+    assert_compacted_rollback_is_found(5_000);
+}
+
+fn assert_compacted_rollback_is_found(catch_up_entries: u64) {
+    let later_writes = "nornctl put large 1 && nornctl put large 2";
+    let mut site = site_with_rolled_back_majority(later_writes, catch_up_entries);
 
     site.hosts[2].launch();
     site.hosts[2].wait_for_advice_text("committed entries that its leader contradicts");
