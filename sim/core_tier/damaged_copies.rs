@@ -14,7 +14,7 @@ use norn_storage::MemDisk;
 use norn_utl::bbolt::Database;
 use norn_utl::data_dir::offline_member::EntryScope;
 use norn_utl::data_dir::source::SourceDatabase;
-use norn_utl::salvage::{AuthLossPolicy, Report, SalvagedData};
+use norn_utl::salvage::{AuthLossPolicy, Report, SalvageError, SalvagedData};
 use norn_utl::snapshot::restore::RestoreOptions;
 
 use super::restored::expect_io;
@@ -122,7 +122,11 @@ impl Copy<'_> {
         expect_io(norn_files::copy_to_dir(&disk, &path));
 
         let salvage = || SalvagedData::read(&DataDirPaths::new(&path), AuthLossPolicy::Accept);
-        let Ok(salvaged) = panics::catch(salvage).map_err(failure)? else { return Ok(()) };
+        let salvaged = match panics::catch(salvage).map_err(failure)? {
+            Ok(salvaged) => salvaged,
+            Err(SalvageError::NothingReadable { .. }) => return Ok(()),
+            Err(error) => return Err(failure(error.to_string())),
+        };
         let source = salvaged.to_source().map_err(|error| failure(error.to_string()))?;
 
         let report = &salvaged.report;
