@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_harness::failure::{CheckResult, Failure};
-use norn_harness::record::{EventKind, NodeStatus};
+use norn_harness::record::EventKind;
 use norn_harness::rng::Rng;
 use norn_node::{Config, Node, NodeInput, NodeOutput};
 use norn_raft::{Message, MessageKind};

@@ -121,7 +121,10 @@ impl<C: Clone + PartialEq, R: Fn(&C) -> Result<CaseResult, String>> Search<C, R>
 
         self.runs += 1;
         let ran = (self.run)(&case)?;
-        if ran.invariant.as_ref() != Some(&self.invariant) {
+
+        // Without some of its steps, a small simulation may fail only in its long recovery.
+        let has_grown = ran.stats.small_run.is_some() && ran.stats.events > self.stats.events;
+        if ran.invariant.as_ref() != Some(&self.invariant) || has_grown {
             return Ok(false);
         }
 
