@@ -138,7 +138,7 @@ impl Cluster {
     /// negative. 0 ends the skew, but the clock keeps the offset that it has gained.
     ///
     /// # Panics
-    /// The clock would run at less than half the true speed, or at more than one and a half times it.
+    /// The clock's speed would differ from the true one by more than half.
     pub fn skew_clock(&self, member: usize, ppm: i64) {
         assert!(ppm.abs() <= SKEW_PPM_MAX, "a skew of {ppm} ppm is beyond {SKEW_PPM_MAX}");
         world::set_clock_rate(member, ppm);

@@ -9,7 +9,7 @@ use clap::{Parser, ValueEnum};
 use norn_command::range::parse_range;
 
 use crate::run_plan::case::{Case, parse_seed_file};
-use crate::run_plan::choices::fault_names;
+use crate::run_plan::choice_syntax::fault_names;
 
 const AFTER_HELP: &str = "\
 Without a command, --seed implies run, --file implies bugs, and anything else sweep.

@@ -15,3 +15,6 @@ mod regressions;
 mod results;
 pub mod runner;
 pub(crate) mod shrink;
+
+/// The commit that this program was built from.
+const COMMIT: &str = env!("NORN_BUILD_COMMIT");

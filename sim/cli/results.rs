@@ -4,7 +4,7 @@ use norn_harness::case_result::CaseResult;
 use norn_harness::report::RunStatus;
 use serde::Serialize;
 
-use crate::cli::command::COMMIT;
+use crate::cli::COMMIT;
 use crate::run_plan::case::{Case, profile_name};
 
 /// The result of one seed. `docs/internals/simulator.md` describes the fields.

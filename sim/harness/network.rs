@@ -107,9 +107,9 @@ impl Network {
         delays
     }
 
-    /// A link keeps appends in order, as their TCP stream does. Only a run with long delays reorders
-    /// them, and only until a long burst: a leader sends its whole window again after each
-    /// reordering, so catching up would take quadratic time.
+    /// A link keeps appends in order, as their TCP stream does. Only a run with long delays
+    /// reorders them, and only until a long burst: a leader sends its whole window again after
+    /// each reordering, so catching up would take quadratic time.
     pub fn keep_in_order(&mut self, from: usize, to: usize, now_us: u64, delay_us: &mut u64) {
         let link = self.appends.entry((from, to)).or_default();
 

@@ -1,7 +1,7 @@
 //! Runs the small simulations of a seed, each of which is a series of random steps.
 //!
 //! They are numbered, so that a case can name one of them, and the steps of it that are kept. A run
-//! records its events only when it is repeated for a report, so a passing seed pays nothing for that.
+//! records its events only when it is repeated for a report, so a passing seed is no slower.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -3,6 +3,7 @@
 
 pub mod action;
 pub mod case;
+pub(crate) mod choice_syntax;
 pub(crate) mod choices;
 pub(crate) mod description;
 pub(crate) mod fault_rates;

@@ -67,7 +67,7 @@ impl Reductions {
         Ok(())
     }
 
-    /// A saved case may be from a version that drew more, so each number is limited to the drawn one.
+    /// A saved case may be from a version that drew more, so no number exceeds the drawn one.
     pub fn apply(&self, options: &mut Options) {
         options.nodes = self.nodes.unwrap_or(options.nodes).clamp(1, options.nodes);
         options.keys = self.keys.unwrap_or(options.keys).clamp(1, options.keys);

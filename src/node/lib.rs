@@ -127,6 +127,7 @@ mod key_limit;
 mod large_reads;
 mod leases;
 mod log;
+mod marker;
 mod members;
 mod method;
 mod node;

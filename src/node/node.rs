@@ -11,7 +11,7 @@ mod image;
 mod inspect;
 mod install_snapshot;
 mod read_steps;
-pub(crate) mod repair;
+mod repair;
 pub(crate) mod resource_usage;
 
 pub use between_turns::ShortRange;

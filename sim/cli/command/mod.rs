@@ -17,12 +17,9 @@ use norn_harness::report::RunStatus;
 
 use crate::cli::args::{Args, Command};
 use crate::cli::runner::Runner;
-use crate::cli::{coverage, mutants, regressions};
+use crate::cli::{COMMIT, coverage, mutants, regressions};
 use crate::run_plan::case::{Case, Tier};
 use crate::run_plan::description::CaseDescription;
-
-/// The commit that this program was built from.
-pub(crate) const COMMIT: &str = env!("NORN_BUILD_COMMIT");
 
 /// Runs a command line that begins with the program's name, and prints its errors.
 pub fn execute_line(words: impl IntoIterator<Item = String>) -> RunStatus {

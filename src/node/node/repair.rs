@@ -4,13 +4,13 @@
 //! file with [`Node::rewrite`], and the node rewrites it from memory. Only live revisions cannot be
 //! rewritten. For those the host stops the node, and the next start replaces the store.
 
-use bytes::Bytes;
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::snap_file::SnapName;
 use norn_storage::wal::SyncedWal;
 use norn_storage::{Disk, DiskError, DiskOp, FileName, identity};
 
 use crate::log::writes::BulkPart;
+use crate::marker::write_marker;
 use crate::{Node, Reader};
 
 impl<R: Reader> Node<R> {
@@ -153,22 +153,5 @@ impl<R: Reader> Node<R> {
         }
 
         write_marker(disk, config.verify_marker(), "")
-    }
-}
-
-/// Durably creates a marker file. `text` is for the operator, and is left out on a full disk.
-pub(crate) fn write_marker(
-    disk: &mut impl Disk,
-    file: FileName,
-    text: &'static str,
-) -> Result<(), DiskError> {
-    // Only the file's existence matters, and that needs no space.
-    disk.execute(&DiskOp::Create { file: file.clone() })?;
-    disk.execute(&DiskOp::SyncDir { dir: file.parent() })?;
-
-    let data = Bytes::from_static(text.as_bytes());
-    match disk.execute(&DiskOp::Write { file, offset: 0, data }) {
-        Err(DiskError::NoSpace { .. }) => Ok(()),
-        other => other,
     }
 }
