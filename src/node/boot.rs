@@ -18,7 +18,7 @@ mod survey;
 mod takeover;
 mod unused;
 
-pub use identity::terms_of_checkpoint;
+pub use identity::salvage_terms;
 
 use norn_knobs::sometimes;
 use norn_raft::{Config as RaftConfig, Index, NodeId, Snapshot, Term, codec};

@@ -144,7 +144,7 @@ mod watch;
 #[doc(hidden)]
 pub use auth::insert_permission;
 pub use auth::{AuthCall, AuthRequest, Credentials};
-pub use boot::{Inspection, RepairSource, terms_of_checkpoint};
+pub use boot::{Inspection, RepairSource, salvage_terms};
 pub use calls::key_limits::PrefixUsage;
 pub use command::{Command, CommandError, CommandHeader, OPS};
 pub use config::layout::LINEAGE_FILE;

@@ -7,6 +7,7 @@ use norn_raft::{
     Term, codec,
 };
 use norn_storage::snap_file::{self, SnapName};
+use norn_storage::wal::salvage::SalvagedWal;
 use norn_storage::wal::{Replay, Wal, WalEntry, WalHardState, WalPosition};
 use norn_storage::{Disk, DiskRead, FileName};
 use prost::Message;
@@ -190,14 +191,23 @@ pub(super) fn restart<D: Disk>(
     Ok(Identity { id, cluster_id, log_id, terms, raft, wal, saved, evidence, wants_checkpoint })
 }
 
-/// The terms that the newest checkpoint records, for a directory that cannot be opened.
-pub fn terms_of_checkpoint(disk: &impl DiskRead, config: &Config) -> Terms {
+/// The terms of the committed entries that a directory still shows, although it cannot be opened.
+pub fn salvage_terms(disk: &impl DiskRead, config: &Config) -> Terms {
     let names = disk.list(&config.snap_dir).unwrap_or_default();
     let newest = names.iter().filter_map(|name| SnapName::parse(name)).max();
 
     let snapshot =
         newest.and_then(|name| read_snapshot(disk, &name.file(&config.snap_dir)).ok()?);
-    Terms::from_json(&snapshot.unwrap_or_default().data)
+    let Snapshot { data, index, .. } = snapshot.unwrap_or_default();
+    let mut terms = Terms::from_json(&data);
+
+    let wal = SalvagedWal::scan(disk, &config.wal_dir);
+    let later =
+        wal.entries.into_values().filter(|entry| (index.0 + 1..=wal.commit).contains(&entry.index));
+    later
+        .filter_map(|entry| codec::decode_entry(entry.data).ok())
+        .for_each(|entry| terms.add(&entry));
+    terms
 }
 
 /// Reads a snapshot file. `None` if it is missing or corrupt. The WAL's snapshot record has the

@@ -7,7 +7,7 @@
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::snap_file::SnapName;
 use norn_storage::wal::SyncedWal;
-use norn_storage::{Disk, DiskError, DiskOp, FileName, identity};
+use norn_storage::{Disk, DiskError, DiskOp, identity};
 
 use crate::log::writes::BulkPart;
 use crate::marker::write_marker;

@@ -111,6 +111,8 @@ struct AppendPosition {
     index: u64,
     /// The sender's log ID, which continuations do not repeat. etcd sends none.
     vote: NodeId,
+    /// The checksum of the term's first request, which the follower compares with its own once.
+    term_checksum: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -133,7 +135,8 @@ impl Encoder {
         let is_continuation = message.index.0 == self.at.index
             && message.log_term.0 == self.at.term
             && message.term.0 == self.at.term
-            && message.vote == self.at.vote;
+            && message.vote == self.at.vote
+            && message.reject_hint.0 as u32 == self.at.term_checksum;
         if is_continuation {
             // The 17 bytes are the type, the number of entries and the commit index.
             let copied = message.entries.iter().map(|entry| 8 + copied_len(entry)).sum::<usize>();
@@ -175,7 +178,9 @@ fn copied_len(entry: &Entry) -> usize {
 
 fn position_after(message: &Message) -> AppendPosition {
     let index = message.entries.last().map_or(message.index.0, |entry| entry.index.0);
-    AppendPosition { term: message.term.0, index, vote: message.vote }
+    let term_checksum = message.reject_hint.0 as u32;
+
+    AppendPosition { term: message.term.0, index, vote: message.vote, term_checksum }
 }
 
 fn put_message(message: &Message, out: &mut ChunkedBuffer) {
@@ -269,6 +274,7 @@ mod tests {
             append(4, 4, 16, 1, 16),
             Message { vote: NodeId(7), ..append(4, 4, 17, 1, 17) },
             Message { vote: NodeId(7), ..append(4, 4, 18, 1, 18) },
+            Message { vote: NodeId(7), reject_hint: Index(1 << 32 | 9), ..append(4, 4, 19, 1, 18) },
         ];
 
         for (kind, messages) in
@@ -307,7 +313,7 @@ mod tests {
         large.entries[7].data = Bytes::from(vec![8; 3 * CHUNK_BYTES.get()]);
         for (kind, first) in [(StreamKind::MsgApp, 12), (StreamKind::Message, 0)] {
             let mut encoder = Encoder::new(kind);
-            encoder.at = AppendPosition { term: 3, index: first, vote: NodeId::NONE };
+            encoder.at = AppendPosition { term: 3, index: first, ..AppendPosition::default() };
             let chunks = encoded(&mut encoder, &large);
             if kind == StreamKind::MsgApp {
                 let sizes: Vec<usize> = chunks.iter().map(Bytes::len).collect();
@@ -319,7 +325,7 @@ mod tests {
             }
 
             let mut decoder = Decoder::new(kind, 1, 2);
-            decoder.at = AppendPosition { term: 3, index: first, vote: NodeId::NONE };
+            decoder.at = AppendPosition { term: 3, index: first, ..AppendPosition::default() };
             for chunk in chunks {
                 assert_eq!(
                     decoder.next_message(),

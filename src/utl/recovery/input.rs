@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use norn_membership::{EpochStart, Lineage, Position, shell_path};
-use norn_node::{Config, Member, terms_of_checkpoint, terms_of_database};
+use norn_node::{Config, Member, salvage_terms, terms_of_database};
 use norn_storage::DiskRead as _;
 
 use super::backup::{Restored, Timeline};
@@ -309,7 +309,7 @@ fn read_history_of_damaged(paths: &DataDirPaths, contents: &mut Contents) {
     let disk = LayeredDisk::plain(paths.clone());
     let config = Config::offline();
 
-    contents.terms = terms_of_checkpoint(&disk, &config);
+    contents.terms = salvage_terms(&disk, &config);
     contents.has_diverged |= matches!(disk.len(&config.contradicted_marker()), Ok(Some(_)));
 }
 

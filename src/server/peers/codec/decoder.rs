@@ -171,7 +171,7 @@ impl Decoder {
     }
 
     fn complete_append(&mut self, commit: Index) -> Result<(), StreamDecodeError> {
-        let AppendPosition { term, index, vote } = self.at;
+        let AppendPosition { term, index, vote, .. } = self.at;
         let count = self.entry_count;
         let Some(last) = index.checked_add(count) else {
             return Err(StreamDecodeError(format!("{count} entries after index {index}")));
