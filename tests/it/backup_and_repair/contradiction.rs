@@ -106,6 +106,9 @@ async fn member_that_cannot_repair_itself_votes_but_serves_nobody() {
     let mut cluster = diverged_cluster(&etcd, "amount-1000", 1).await;
     launch_beside_etcd(&mut cluster).await;
 
+    let metrics = http::get(&cluster.servers[2].client_address(), "/metrics").text();
+    assert!(metrics.contains("\nnorn_hash_mismatches 2\n"), "{metrics}");
+
     // No majority is left to repeat the verdict, so the member must have stored it.
     cluster.servers[1].kill();
     cluster.servers[2].terminate();

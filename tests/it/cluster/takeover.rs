@@ -119,8 +119,8 @@ async fn the_directory_of_another_member_is_refused() {
 }
 
 /// The first member returns to a majority that has lost a committed write, because one of them runs
-/// on an old copy of its directory. The first member's log shows the divergence, or its data does
-/// if both sides went through the same terms.
+/// on an old copy of its directory. The terms of the first member's log show that, or their first
+/// requests do if both sides went through the same terms.
 #[tokio::test]
 async fn majority_that_lost_a_committed_write_is_detected() {
     let mut cluster = Cluster::start(3);
@@ -146,7 +146,11 @@ async fn majority_that_lost_a_committed_write_is_detected() {
     let client = cluster.servers[1].client();
     until_async("the write", TIMEOUT, async || client.put(put("other", "data")).await.ok()).await;
     cluster.servers[0].launch();
-    let texts = ["is committed here with term", "members hold different data"];
+    let texts = [
+        "is committed here with term",
+        "has another entry at index",
+        "members hold different data",
+    ];
     let is_reported = |line: &String| texts.iter().any(|text| line.contains(text));
     until("a member to report it", TIMEOUT, || {
         cluster.servers.iter().flat_map(Server::lines).find(is_reported).map(drop)
@@ -154,7 +158,7 @@ async fn majority_that_lost_a_committed_write_is_detected() {
 }
 
 /// Both members have entries with the same origin, terms and indexes, but different values. Only
-/// their data shows the divergence.
+/// the first request of the last term shows the divergence.
 #[tokio::test]
 async fn divergent_data_at_same_revision_is_reported() {
     let mut cluster = Cluster::start(2);
@@ -192,21 +196,11 @@ async fn divergent_data_at_same_revision_is_reported() {
             for server in &mut cluster.servers {
                 server.launch();
             }
-            let found = until_async("the report", TIMEOUT, async || {
-                let mut lines = cluster.servers.iter().flat_map(Server::lines);
-                lines.find(|line| line.contains("members hold different data"))
+
+            let is_report = |line: &String| line.contains("has another entry at index");
+            until("the report", TIMEOUT, || {
+                cluster.servers.iter().flat_map(Server::lines).find(is_report)
             });
-            assert!(found.await.contains("\"level\":\"error\""));
-            until_async("the metric", TIMEOUT, async || {
-                let page = |server: &Server| {
-                    norn_tests::http::get(&server.client_address(), "/metrics").text()
-                };
-                let counts = |page: String| {
-                    [1, 2].iter().any(|n| page.contains(&format!("\nnorn_hash_mismatches {n}\n")))
-                };
-                cluster.servers.iter().map(page).any(counts).then_some(())
-            })
-            .await;
             return;
         }
         copy_dir(&cluster.servers[1].data_dir(), &kept.join(&slot));

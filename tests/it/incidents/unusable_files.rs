@@ -177,16 +177,10 @@ fn assert_compacted_rollback_is_found(catch_up_entries: u64) {
     }
 
     // A damaged directory is salvaged, and must still show its terms.
-    site.shell.sh(&format!(
-        "printf XXXX | dd of={}/member/rev/checkpoint conv=notrunc",
-        survivor.display()
-    ));
+    fs::remove_dir_all(survivor.join("member/wal")).unwrap();
     let copies = format!("{} {}", site.hosts[0].data_dir().display(), survivor.display());
     let output = site.run(&format!("nornutl recover {copies} --data-dir new"));
-    assert!(
-        output.stdout.contains("(damaged)") && !output.stdout.contains("No write"),
-        "{output:?}"
-    );
+    assert!(output.stdout.contains("damaged") && !output.stdout.contains("No write"), "{output:?}");
 }
 
 #[test]
