@@ -144,7 +144,10 @@ fn draw_all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Clu
 
     let nodes = options.nodes as u64;
     let clients = options.clients as u64;
-    let is_calm = options.partition_every_us == 0 && options.loss_permille == 0;
+
+    // A user who has asked only for lost messages gets no client that is cut off.
+    let has_drawn_loss = options.loss_permille > 0 && !options.choices.has_faults();
+    let is_calm = options.partition_every_us == 0 && !has_drawn_loss;
 
     // Adds a fault from `make` about every `mean_us`, until the fault phase ends. 0 adds none.
     let mut every =
