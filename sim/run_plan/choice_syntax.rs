@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use norn_go::{format_duration, parse_unsigned_duration};
 use norn_harness::rng::Rng;
 
 use crate::run_plan::case::Tier;
@@ -91,6 +90,11 @@ fn interval_us(run: &Options, rng: &mut Rng) -> u64 {
     rng.between(2_000_000, 8_000_000).min(run.safety_us / 3)
 }
 
+/// A duration as one word of a command line.
+fn format_duration(duration: Duration) -> String {
+    humantime::format_duration(duration).to_string().replace(' ', "")
+}
+
 /// The values that `--faults` takes.
 pub(crate) fn fault_names() -> String {
     format!("{}, or {NO_FAULTS}", FAULTS.map(|fault| fault.name).join(", "))
@@ -119,7 +123,7 @@ impl Choices {
     }
 
     pub(crate) fn set_duration(&mut self, text: &str) -> Result<(), String> {
-        let duration = parse_unsigned_duration(text).ok().filter(|time| DURATIONS.contains(time));
+        let duration = humantime::parse_duration(text).ok().filter(|time| DURATIONS.contains(time));
         let limits = || format!("--duration {text}: give 1s to 1h, with a unit, as in 10m");
 
         self.duration = Some(duration.ok_or_else(limits)?);
