@@ -326,18 +326,20 @@ fn resume<D: Disk, R: Reader>(
             (files.open(store)?, restored)
         }
         (old, database) => {
-            let contradiction = match (&old, &database) {
+            let verdict = match (&old, &database) {
                 (Some((old, _)), Some(file)) if source == StateSource::Received => {
-                    Continuity::of_file(old.log(), reader, config, file)?.contradiction(old.log())
+                    // The run that has received the snapshot has compared its terms.
+                    let leader_terms = Terms::from_json(&recorded.snapshot.data);
+                    let has_compared_terms = leader_terms.covers(old.log().applied_index());
+
+                    let continuity = Continuity::of_file(old.log(), reader, config, file)?;
+                    Some(continuity.verdict(old.log(), has_compared_terms))
                 }
                 _ => None,
             };
             drop(old);
 
-            match contradiction {
-                Some(reason) => files.keep_contradicted(&reason)?,
-                None => files.set_aside(&states.store, source)?,
-            }
+            files.set_aside(&states.store, verdict)?;
             match database {
                 Some(file) => files.import(&file, &recorded)?,
                 None => files.create()?,

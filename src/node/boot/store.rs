@@ -11,13 +11,13 @@ use norn_storage::snap_file::SnapName;
 use norn_storage::{Disk, DiskError, DiskOp, FileName, quarantine};
 
 use super::dir_entries;
-use super::plan::{CandidateState, CandidateStates, StateSource};
+use super::plan::{CandidateState, CandidateStates};
 use crate::Reader;
 use crate::config::Config;
 use crate::config::layout::{TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX};
 use crate::error::boot::BootError;
 use crate::members::recorded::{Note, RecordedMembership};
-use crate::snapshot::continuity::CONTRADICTED;
+use crate::snapshot::continuity::{CONTRADICTED, UNPROVEN, Verdict};
 use crate::snapshot::import::{execute_ops, import};
 use crate::snapshot::replace::{clear_leftovers, keep_contradicted_store, remove_store};
 use crate::state::restored::RestoredState;
@@ -89,7 +89,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     }
 
     /// Quarantines the store for good, because it may have writes that no other member has.
-    pub(super) fn keep_contradicted(&mut self, reason: &str) -> Result<(), DiskError> {
+    fn keep_contradicted(&mut self, reason: &str) -> Result<(), DiskError> {
         let store = &self.config.rev_dir;
         let to = keep_contradicted_store(self.disk, self.config)?;
         self.note_quarantine(store, &to, reason);
@@ -148,11 +148,12 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         Ok((log, restored))
     }
 
-    /// Removes or quarantines the current store to make way for one from `source`.
+    /// Removes or quarantines the current store to make way for one that is newer. There is a
+    /// `verdict` if that is a leader's snapshot.
     pub(super) fn set_aside(
         &mut self,
         store: &CandidateState,
-        source: StateSource,
+        verdict: Option<Verdict>,
     ) -> Result<(), BootError> {
         let dir = self.config.rev_dir.clone();
         if self.disk.list(&dir)?.is_empty() {
@@ -163,22 +164,24 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
             return Ok(self.keep_contradicted(CONTRADICTED)?);
         }
 
-        match store {
-            CandidateState::Damaged(what) => self.quarantine(&dir, what)?,
+        match (store, verdict) {
+            (_, Some(Verdict::Contradicted(reason))) => self.keep_contradicted(&reason)?,
+            (CandidateState::Damaged(what), _) => self.quarantine(&dir, what)?,
+            (_, Some(Verdict::Unproven)) => self.quarantine(&dir, UNPROVEN)?,
             // The leader's snapshot supersedes the store, and the disk may not have space for both.
-            CandidateState::Intact { .. } if source == StateSource::Received => {
+            (_, Some(Verdict::Continued)) => {
                 sometimes!("a start completes the install of a snapshot");
                 remove_store(self.disk, self.config)?;
             }
             // A store that has applied no entry holds nothing worth keeping.
-            CandidateState::Intact { index: 0, .. } | CandidateState::Unfinished => {
+            (CandidateState::Intact { index: 0, .. } | CandidateState::Unfinished, None) => {
                 remove_store(self.disk, self.config)?;
             }
-            CandidateState::Intact { index, .. } => {
+            (CandidateState::Intact { index, .. }, None) => {
                 let reason = format!("it ends at entry {index}; a newer state replaces it");
                 self.quarantine(&dir, &reason)?;
             }
-            CandidateState::Absent | CandidateState::Foreign => {
+            (CandidateState::Absent | CandidateState::Foreign, None) => {
                 self.quarantine(&dir, "it has no checkpoint")?;
             }
         }

@@ -41,7 +41,8 @@ impl<R: Reader> Node<R> {
     ) -> Result<(), BootError> {
         let Node { turn, log, state, snapshots, tasks, membership, .. } = self;
 
-        let (revisions, new) = snapshots.install(turn, disk, &state.backend, &install)?;
+        let (revisions, new) =
+            snapshots.install(turn, disk, &state.backend, &state.terms, &install)?;
         tasks.on_state_replaced(&revisions, new.scanned_bytes);
 
         log.work.has_applied = false;

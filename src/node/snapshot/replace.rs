@@ -15,7 +15,7 @@
 //!
 //! If the disk has no space for both states, the old one is removed first, and the member is
 //! blocked until the new one is ready. A state that the snapshot contradicts is never removed, but
-//! moved to quarantine.
+//! moved to quarantine. So is one that it does not provably continue, if there is space.
 
 use norn_knobs::sometimes;
 use norn_mvcc::Revision;
@@ -31,10 +31,11 @@ use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
 use crate::marker::write_marker;
 use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::Snapshots;
-use crate::snapshot::continuity::{CONTRADICTED, Continuity};
+use crate::snapshot::continuity::{CONTRADICTED, Continuity, UNPROVEN, Verdict};
 use crate::snapshot::import::{Import, execute_ops, import};
 use crate::snapshot::segments::ReceivedSegments;
 use crate::state::restored::{KeyLoader, RestoredState};
+use crate::state::terms::Terms;
 use crate::turn::Turn;
 use crate::turn::pacing::Pacer;
 use crate::{Reader, Time};
@@ -268,30 +269,39 @@ impl<R: Reader> Snapshots<R> {
         turn: &mut Turn,
         disk: &mut D,
         backend: &Backend<R>,
+        own_terms: &Terms,
         install: &PendingInstall,
     ) -> Result<(RevisionLog<R>, RestoredState), BootError> {
         let (store, reader) = (&backend.log, backend.reader());
+        let config = &turn.config;
 
-        let is_contradicted = disk.len(&turn.config.contradicted_marker())?.is_some();
-        let contradiction = match &self.replacement {
-            _ if is_contradicted => Some(CONTRADICTED.to_owned()),
-            Some(new) => new.continuity.contradiction(store),
-            None => Continuity::of_file(store, reader, &turn.config, &install.file)?
-                .contradiction(store),
+        let applied = store.applied_index();
+        let has_compared_terms =
+            own_terms.covers(applied) && Terms::from_json(&install.snapshot.data).covers(applied);
+
+        let is_contradicted = disk.len(&config.contradicted_marker())?.is_some();
+        let verdict = match &self.replacement {
+            _ if is_contradicted => Verdict::Contradicted(CONTRADICTED.to_owned()),
+            Some(new) => new.continuity.verdict(store, has_compared_terms),
+            None => Continuity::of_file(store, reader, config, &install.file)?
+                .verdict(store, has_compared_terms),
         };
-        if let Some(reason) = &contradiction {
-            let dir = &turn.config.rev_dir;
-            let kept = keep_contradicted_store(disk, &turn.config)?;
 
-            let fields = vec![
-                ("from", dir.to_string()),
-                ("to", kept.to_string()),
-                ("reason", reason.clone()),
-            ];
+        let kept = match verdict {
+            Verdict::Contradicted(reason) => Some((keep_contradicted_store(disk, config)?, reason)),
+            Verdict::Unproven if self.replacement.is_some() => {
+                keep_unproven_store(disk, config)?.map(|to| (to, UNPROVEN.to_owned()))
+            }
+            Verdict::Unproven | Verdict::Continued => None,
+        };
+
+        let has_store = kept.is_none();
+        if let Some((to, reason)) = kept {
+            let from = config.rev_dir.to_string();
+            let fields = vec![("from", from), ("to", to.to_string()), ("reason", reason)];
             turn.warn("moved to quarantine", fields);
         }
 
-        let has_store = contradiction.is_none();
         match self.replacement.take() {
             Some(new) => swap_directories(&turn.config, disk, install, new, has_store),
             None => replace_in_place(turn, disk, reader, install, has_store),
@@ -423,4 +433,16 @@ pub(crate) fn keep_contradicted_store<D: Disk>(
     write_marker(disk, config.contradicted_marker(), "")?;
 
     quarantine::keep_contradicted(disk, &config.quarantine_dir(), &config.rev_dir)
+}
+
+/// Moves the store into quarantine, within its limits, and returns its new name. `None` if the disk
+/// has no space for that.
+fn keep_unproven_store<D: Disk>(
+    disk: &mut D,
+    config: &Config,
+) -> Result<Option<FileName>, DiskError> {
+    match quarantine::move_into(disk, &config.quarantine_dir(), &config.rev_dir) {
+        Err(DiskError::NoSpace { .. }) => Ok(None),
+        moved => moved.map(Some),
+    }
 }

@@ -113,6 +113,11 @@ impl Terms {
         (is_covered && !self.entries.iter().rev().any(|own| *own == named)).then_some(index)
     }
 
+    /// Whether the record shows the term of the entry `index`.
+    pub(crate) fn covers(&self, index: u64) -> bool {
+        self.entries.front().is_some_and(|first| (first.index..=self.until).contains(&index))
+    }
+
     /// Whether this is the record of a state that ends at this entry.
     pub(crate) fn ends_at(&self, index: u64) -> bool {
         self.until == index
