@@ -22,13 +22,17 @@ pub(super) fn read_recorded_membership<D: DiskRead>(
     if let Some(record) = log.snapshot.as_ref().filter(|record| record.index > 0) {
         let name = SnapName { term: record.term, index: record.index };
         snapshot = read_snapshot(disk, &name.file(&config.snap_dir))?.unwrap_or_default();
+
+        // If the `.snap` file is missing, corrupt or of another cluster, the WAL's record supplies
+        // the member ids. That of an old etcd has none.
+        let conf_state = codec::decode_conf_state(record.conf_state.clone())
+            .map_err(|error| BootError(format!("write-ahead log snapshot record: {error}")))?;
+        if !conf_state.voters.is_empty() && !conf_state.is_equivalent(&snapshot.conf_state) {
+            snapshot = Snapshot { conf_state, ..Snapshot::default() };
+        }
+
         snapshot.index = Index(record.index);
         snapshot.term = Term(record.term);
-        // If the `.snap` file is missing or corrupt, the WAL's record supplies the member ids.
-        if snapshot.conf_state.voters.is_empty() {
-            snapshot.conf_state = codec::decode_conf_state(record.conf_state.clone())
-                .map_err(|error| BootError(format!("write-ahead log snapshot record: {error}")))?;
-        }
     }
 
     let entries = &log.wal.replay().entries;
