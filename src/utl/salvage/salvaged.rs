@@ -164,12 +164,16 @@ fn find_databases(
         }
     };
 
+    // The snapshot of a leader that has contradicted the member lacks the member's own writes.
+    let has_diverged =
+        offline_member::read_lineage(disk).is_some_and(|lineage| lineage.has_diverged);
+
     let mut databases = Vec::new();
     for name in names {
         let file = FileName::new(format!("{dir}/{name}"));
         let path = paths.path(&file);
-        let is_database =
-            name == "db" || name.ends_with(".snap.db") || name.starts_with("old-etcd-db-");
+        let is_usable_snapshot = name.ends_with(".snap.db") && !has_diverged;
+        let is_database = name == "db" || is_usable_snapshot || name.starts_with("old-etcd-db-");
         if !is_database || placeholder::is_placeholder(&path) {
             continue;
         }
