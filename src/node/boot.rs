@@ -328,9 +328,8 @@ fn resume<D: Disk, R: Reader>(
         (old, database) => {
             let verdict = match (&old, &database) {
                 (Some((old, _)), Some(file)) if source == StateSource::Received => {
-                    // The run that has received the snapshot has compared its terms.
-                    let leader_terms = Terms::from_json(&recorded.snapshot.data);
-                    let has_compared_terms = leader_terms.covers(old.log().applied_index());
+                    // The member's own record of the terms has ended with the old log.
+                    let has_compared_terms = false;
 
                     let continuity = Continuity::of_file(old.log(), reader, config, file)?;
                     Some(continuity.verdict(old.log(), has_compared_terms))

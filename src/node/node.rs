@@ -183,6 +183,7 @@ impl<R: Reader> Node<R> {
             NodeInput::FreeSpace { bytes } => {
                 self.tasks.reclaim.set_free_space(state, bytes);
                 self.health.space.on_free_space(turn, log, state, bytes);
+                self.limit_replaced_stores(bytes);
             }
             NodeInput::Contradicted(is_contradicted) => self.set_contradicted(is_contradicted),
             NodeInput::CopiesOnWrite => self.health.space.copies_on_write = true,

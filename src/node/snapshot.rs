@@ -11,6 +11,7 @@ pub(crate) mod history;
 pub(crate) mod import;
 pub(crate) mod received;
 pub(crate) mod replace;
+pub(crate) mod replaced_stores;
 pub(crate) mod segments;
 pub(crate) mod validation;
 

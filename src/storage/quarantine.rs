@@ -59,8 +59,18 @@ pub fn move_into(
     dir: &FileName,
     file: &FileName,
 ) -> Result<FileName, DiskError> {
+    move_into_as(disk, dir, file, file.base())
+}
+
+/// Like [`move_into`], with another `name` after the number.
+pub fn move_into_as(
+    disk: &mut impl Disk,
+    dir: &FileName,
+    file: &FileName,
+    name: &str,
+) -> Result<FileName, DiskError> {
     let mut ops = Vec::new();
-    let to = reserve(disk, dir, file.base(), &mut ops)?;
+    let to = reserve(disk, dir, name, &mut ops)?;
     ops.iter().try_for_each(|op| disk.execute(op))?;
 
     rename(disk, file, to)
@@ -160,7 +170,7 @@ fn copy_bytes(
 }
 
 /// Emits the removal of a file, or of a directory with its content. Returns their size in bytes.
-fn emit_removal(
+pub fn emit_removal(
     disk: &impl DiskRead,
     file: &FileName,
     ops: &mut Vec<DiskOp>,

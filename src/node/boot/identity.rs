@@ -184,30 +184,39 @@ pub(super) fn restart<D: Disk>(
     let mut log_id = LogId::from_snapshot_data(&data);
     log_id.update(&raft);
 
-    let mut terms = Terms::from_json(&data);
+    let (index, term) = (Index(start.index), Term(start.term));
+    let mut terms = Terms::of_snapshot(&Snapshot { data, index, term, ..Snapshot::default() });
     let applied_entries = (start.index + 1..=applied).filter_map(|index| raft.entry(Index(index)));
     applied_entries.for_each(|entry| terms.add(entry));
 
     Ok(Identity { id, cluster_id, log_id, terms, raft, wal, saved, evidence, wants_checkpoint })
 }
 
-/// The terms of the committed entries that a directory still shows, although it cannot be opened.
-pub fn salvage_terms(disk: &impl DiskRead, config: &Config) -> Terms {
+/// The terms of the committed entries that a directory still shows, although it cannot be opened:
+/// one record for each run of entries without a gap.
+pub fn salvage_terms(disk: &impl DiskRead, config: &Config) -> Vec<Terms> {
     let names = disk.list(&config.snap_dir).unwrap_or_default();
     let newest = names.iter().filter_map(|name| SnapName::parse(name)).max();
 
     let snapshot =
         newest.and_then(|name| read_snapshot(disk, &name.file(&config.snap_dir)).ok()?);
-    let Snapshot { data, index, .. } = snapshot.unwrap_or_default();
-    let mut terms = Terms::from_json(&data);
+    let snapshot = snapshot.unwrap_or_default();
 
     let wal = SalvagedWal::scan(disk, &config.wal_dir);
-    let later =
-        wal.entries.into_values().filter(|entry| (index.0 + 1..=wal.commit).contains(&entry.index));
-    later
-        .filter_map(|entry| codec::decode_entry(entry.data).ok())
-        .for_each(|entry| terms.add(&entry));
-    terms
+    let committed = snapshot.index.0 + 1..=wal.commit;
+    let later = wal.entries.into_values().filter(|entry| committed.contains(&entry.index));
+
+    let mut records = Vec::new();
+    let mut terms = Terms::of_snapshot(&snapshot);
+    for entry in later.filter_map(|entry| codec::decode_entry(entry.data).ok()) {
+        if !terms.ends_at(entry.index.0 - 1) {
+            records.push(std::mem::take(&mut terms));
+        }
+        terms.add(&entry);
+    }
+
+    records.push(terms);
+    records
 }
 
 /// Reads a snapshot file. `None` if it is missing or corrupt. The WAL's snapshot record has the

@@ -20,6 +20,7 @@ use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::continuity::{CONTRADICTED, UNPROVEN, Verdict};
 use crate::snapshot::import::{execute_ops, import};
 use crate::snapshot::replace::{clear_leftovers, keep_contradicted_store, remove_store};
+use crate::snapshot::replaced_stores;
 use crate::state::restored::RestoredState;
 
 const IMPORTED_NOTE: &str = "imported etcd's database; the old file can be removed";
@@ -167,11 +168,9 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         match (store, verdict) {
             (_, Some(Verdict::Contradicted(reason))) => self.keep_contradicted(&reason)?,
             (CandidateState::Damaged(what), _) => self.quarantine(&dir, what)?,
-            (_, Some(Verdict::Unproven)) => self.quarantine(&dir, UNPROVEN)?,
-            // The leader's snapshot supersedes the store, and the disk may not have space for both.
-            (_, Some(Verdict::Continued)) => {
+            (_, Some(verdict)) => {
                 sometimes!("a start completes the install of a snapshot");
-                remove_store(self.disk, self.config)?;
+                self.replace_by_snapshot(&verdict)?;
             }
             // A store that has applied no entry holds nothing worth keeping.
             (CandidateState::Intact { index: 0, .. } | CandidateState::Unfinished, None) => {
@@ -186,6 +185,18 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
             }
         }
         Ok(())
+    }
+
+    fn replace_by_snapshot(&mut self, verdict: &Verdict) -> Result<(), BootError> {
+        let config = self.config;
+
+        if matches!(verdict, Verdict::Unproven)
+            && let Some(to) = replaced_stores::keep(self.disk, config)?
+        {
+            self.note_quarantine(&config.rev_dir, &to, UNPROVEN);
+            return Ok(());
+        }
+        remove_store(self.disk, config)
     }
 
     /// Makes the store from a database. `recorded` corrects its members.

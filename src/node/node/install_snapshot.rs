@@ -6,8 +6,8 @@ use super::Node;
 use crate::Reader;
 use crate::error::boot::BootError;
 use crate::input::NodeEvent;
-use crate::log::writes::PendingInstall;
-use crate::snapshot::replace;
+use crate::log::writes::{BulkPart, PendingInstall};
+use crate::snapshot::{replace, replaced_stores};
 use crate::state::terms::Terms;
 
 impl<R: Reader> Node<R> {
@@ -29,6 +29,28 @@ impl<R: Reader> Node<R> {
         self.calls.proposals.on_snapshot(&mut self.turn, install.snapshot.term);
         if let Err(error) = self.try_install(disk, install) {
             self.turn.fail(&format!("snapshot: {error}"));
+        }
+    }
+
+    /// Removes the oldest replaced store from the quarantine, if too few bytes are `free`.
+    pub(super) fn limit_replaced_stores(&mut self, free: u64) {
+        let Node { turn, log, state, health, .. } = self;
+        if health.space.lacks_replaced_stores {
+            return;
+        }
+
+        let Ok(stores) = replaced_stores::list(state.backend.reader(), &turn.config) else {
+            return;
+        };
+        health.space.lacks_replaced_stores = stores.is_empty();
+
+        if let Some(store) = replaced_stores::first_to_remove(stores, free) {
+            let text =
+                "removing a replaced store from quarantine, because the disk has little space";
+            turn.warn(text, vec![("dir", store.dir.to_string())]);
+
+            log.work.next_bulk.ops().extend(store.removal);
+            log.work.next_bulk.end_part(BulkPart::Other);
         }
     }
 
@@ -56,10 +78,11 @@ impl<R: Reader> Node<R> {
         self.watchers.advance_synced(state.store.current());
         state.replace(revisions, new);
         state.log_id.inherit(&install.snapshot.data);
-        state.terms = Terms::from_json(&install.snapshot.data);
+        state.terms = Terms::of_snapshot(&install.snapshot);
         membership.serve_clients(turn, state);
 
         self.health.is_contradicted = false;
+        self.health.space.lacks_replaced_stores = false;
         self.watchers.reset();
         let header = state.header();
         self.watchers.end_revoked(&mut state.auth, &header);

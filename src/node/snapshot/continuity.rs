@@ -5,8 +5,8 @@
 //! to the end of the store must be the store's own. Reading them all would double the cost of a
 //! snapshot, so only their lengths are compared, which are in memory, and the values of the last.
 //!
-//! A compaction removes that evidence. So a store is removed only if the snapshot has all of its
-//! records, or if the records of the terms reach to its end.
+//! A compaction removes that evidence, and users and leases leave none. So a store is removed only
+//! if the records of the terms reach to its end.
 
 use std::collections::VecDeque;
 
@@ -24,7 +24,8 @@ use crate::error::boot::BootError;
 pub(crate) const CONTRADICTED: &str = "a majority of the members holds other data";
 
 /// Why a store is kept although nothing contradicts it.
-pub(crate) const UNPROVEN: &str = "the leader's snapshot is compacted, and no record of the terms shows that it continues this store";
+pub(crate) const UNPROVEN: &str =
+    "no record of the terms shows that the leader's snapshot continues this store";
 
 /// Limits on the last records, whose values are read from the store at once.
 const LAST_RECORDS_MAX: usize = 1_000;
@@ -33,7 +34,6 @@ const LAST_BYTES_MAX: usize = 4 << 20;
 /// Whether a snapshot has the writes of the store that it replaces.
 pub(crate) enum Verdict {
     Continued,
-    /// The evidence is compacted away.
     Unproven,
     /// With the reason.
     Contradicted(String),
@@ -46,8 +46,6 @@ pub(crate) struct Continuity {
     /// The snapshot's last records up to `until`, and the length of their values.
     last: VecDeque<RevisionRecord>,
     last_bytes: usize,
-    /// The number of the store's records that the snapshot has too.
-    shared_records: usize,
     has_other_length: bool,
     has_later: bool,
 }
@@ -58,7 +56,6 @@ impl Continuity {
             until: store.last_main(),
             last: VecDeque::new(),
             last_bytes: 0,
-            shared_records: 0,
             has_other_length: false,
             has_later: false,
         }
@@ -93,9 +90,7 @@ impl Continuity {
 
         let compacted = compacted(store);
         for record in earlier {
-            let own_len = store.value_bytes(record.main, record.sub);
-            self.shared_records += usize::from(own_len.is_some());
-            self.has_other_length |= match own_len {
+            self.has_other_length |= match store.value_bytes(record.main, record.sub) {
                 Some(len) => len != record.value.len(),
                 None => record.main > compacted,
             };
@@ -122,9 +117,8 @@ impl Continuity {
             return Verdict::Contradicted(reason);
         }
 
-        let has_all_records =
-            || store.scan_lengths((0, 0), self.until).nth(self.shared_records).is_none();
-        if has_compared_terms || has_all_records() { Verdict::Continued } else { Verdict::Unproven }
+        let is_empty = store.applied_index() == 0;
+        if has_compared_terms || is_empty { Verdict::Continued } else { Verdict::Unproven }
     }
 
     /// Says why the store must be kept. `None` if nothing shows that the snapshot lacks its writes.

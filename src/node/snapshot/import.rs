@@ -19,6 +19,7 @@ use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::members::recorded::{Note, RecordedMembership, stored_members};
+use crate::snapshot::replaced_stores::ReclaimingDisk;
 use crate::snapshot::segments::ReceivedSegments;
 use crate::snapshot::validation::{
     DatabaseSummary, InvalidRecord, check_revision, check_row, is_valid_number,
@@ -221,6 +222,8 @@ pub(crate) fn import<D: Disk, R: Reader>(
     file: &FileName,
     recorded: &RecordedMembership,
 ) -> Result<(RevisionLog<R>, Vec<Note>), BootError> {
+    let disk = &mut ReclaimingDisk { disk, config };
+
     if let Some(segments) = ReceivedSegments::open(reader, config, file)? {
         return Ok((segments.install(disk, config)?, Vec::new()));
     }

@@ -33,6 +33,7 @@ use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::Snapshots;
 use crate::snapshot::continuity::{CONTRADICTED, Continuity, UNPROVEN, Verdict};
 use crate::snapshot::import::{Import, execute_ops, import};
+use crate::snapshot::replaced_stores;
 use crate::snapshot::segments::ReceivedSegments;
 use crate::state::restored::{KeyLoader, RestoredState};
 use crate::state::terms::Terms;
@@ -289,10 +290,10 @@ impl<R: Reader> Snapshots<R> {
 
         let kept = match verdict {
             Verdict::Contradicted(reason) => Some((keep_contradicted_store(disk, config)?, reason)),
-            Verdict::Unproven if self.replacement.is_some() => {
-                keep_unproven_store(disk, config)?.map(|to| (to, UNPROVEN.to_owned()))
+            Verdict::Unproven => {
+                replaced_stores::keep(disk, config)?.map(|to| (to, UNPROVEN.to_owned()))
             }
-            Verdict::Unproven | Verdict::Continued => None,
+            Verdict::Continued => None,
         };
 
         let has_store = kept.is_none();
@@ -433,16 +434,4 @@ pub(crate) fn keep_contradicted_store<D: Disk>(
     write_marker(disk, config.contradicted_marker(), "")?;
 
     quarantine::keep_contradicted(disk, &config.quarantine_dir(), &config.rev_dir)
-}
-
-/// Moves the store into quarantine, within its limits, and returns its new name. `None` if the disk
-/// has no space for that.
-fn keep_unproven_store<D: Disk>(
-    disk: &mut D,
-    config: &Config,
-) -> Result<Option<FileName>, DiskError> {
-    match quarantine::move_into(disk, &config.quarantine_dir(), &config.rev_dir) {
-        Err(DiskError::NoSpace { .. }) => Ok(None),
-        moved => moved.map(Some),
-    }
 }

@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 
-use norn_raft::{Entry, Index, Message, MessageKind};
+use norn_raft::{Entry, Index, Message, MessageKind, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use crate::log::BOOTSTRAP_TERM;
@@ -42,6 +42,15 @@ impl Terms {
         let object: serde_json::Value = serde_json::from_slice(object).unwrap_or_default();
 
         Terms::deserialize(&object[JSON_KEY]).unwrap_or_default()
+    }
+
+    /// The record of a snapshot. If it has none, one begins with the next term.
+    pub(crate) fn of_snapshot(snapshot: &Snapshot) -> Terms {
+        let recorded = Terms::from_json(&snapshot.data);
+        let empty =
+            Terms { after_term: snapshot.term.0, until: snapshot.index.0, ..Terms::default() };
+
+        if recorded == Terms::default() { empty } else { recorded }
     }
 
     /// Adds the record to a JSON object that is not empty.

@@ -21,8 +21,8 @@ pub(super) struct Contents {
     pub(super) committed_revision: i64,
     /// The index of the last entry that is known to be committed, or 0.
     pub(super) committed_index: u64,
-    /// The terms of its committed entries.
-    pub(super) terms: Terms,
+    /// The terms of its committed entries. A damaged WAL has a record on each side of a gap.
+    pub(super) terms: Vec<Terms>,
     pub(super) is_damaged: bool,
     /// Whether damage has removed revisions before its last one.
     pub(super) has_gaps: bool,
@@ -70,7 +70,7 @@ impl Contents {
             last_entry: epoch.position,
             committed_revision: epoch.revision,
             committed_index: 0,
-            terms: Terms::default(),
+            terms: Vec::new(),
             users_version: (0, false),
             epoch,
             history,
@@ -169,7 +169,9 @@ impl Contents {
             }
             _ => false,
         };
-        let terms_differ = self.terms.first_conflict(&other.terms).is_some();
+        let conflicts =
+            |own: &Terms| other.terms.iter().any(|theirs| own.first_conflict(theirs).is_some());
+        let terms_differ = self.terms.iter().any(conflicts);
         let logs_differ = timelines_differ
             || terms_differ
             || self.cannot_follow(other)

@@ -320,7 +320,7 @@ fn read_committed(paths: &DataDirPaths, contents: &mut Contents) -> Result<(), R
 
     contents.committed_index = member.node().applied().min(member.last_stored().index);
     contents.committed_revision = member.node().store().current();
-    contents.terms = member.node().terms().clone();
+    contents.terms = vec![member.node().terms().clone()];
     Ok(())
 }
 
@@ -337,7 +337,7 @@ fn read_contents(
 
     let mut contents = Contents::new(candidate.epoch(), history);
     contents.users_version = users.version();
-    contents.terms = terms_of_database(&database.reader).map_err(named)?;
+    contents.terms = vec![terms_of_database(&database.reader).map_err(named)?];
     Ok((contents, users))
 }
 

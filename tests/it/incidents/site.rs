@@ -187,12 +187,17 @@ impl Site {
 
     /// The revision in a linearizable read at this host.
     pub(crate) fn revision_at(&self, host: usize) -> i64 {
+        self.header_field_at(host, "revision")
+    }
+
+    /// A field of the header of a linearizable read at this host.
+    pub(crate) fn header_field_at(&self, host: usize, field: &str) -> i64 {
         let url = self.hosts[host].client_url();
         let get = format!("ETCDCTL_ENDPOINTS={url} nornctl get any-key -w json");
 
         let response: serde_json::Value =
             serde_json::from_str(&self.run_until_accepted(&get)).unwrap();
-        response["header"]["revision"].as_i64().unwrap()
+        response["header"][field].as_i64().unwrap()
     }
 
     /// Runs `nornutl recover` for a host with these arguments, and confirms its prompt.

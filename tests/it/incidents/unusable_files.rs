@@ -98,7 +98,7 @@ fn site_with_rolled_back_majority(later_writes: &str, catch_up_entries: u64) -> 
     // These put a checkpoint into the term, after which the log no longer has its beginning.
     site.run_until_accepted(EQUAL_WRITES);
     site.run_until_accepted("nornctl put precious only-on-n3 && nornctl put heartbeat alive");
-    site.revision_at(2);
+    let survivors_term = site.header_field_at(2, "raft_term");
     site.hosts[2].stop();
     site.kill_hosts([0, 1]);
 
@@ -106,6 +106,12 @@ fn site_with_rolled_back_majority(later_writes: &str, catch_up_entries: u64) -> 
         host.mount(&host.data_dir().with_extension("vm"));
     }
     site.start_hosts([0, 1]);
+
+    // After a split vote, the survivor has a later term, and would become the leader.
+    while site.header_field_at(0, "raft_term") < survivors_term {
+        site.kill_hosts([0, 1]);
+        site.start_hosts([0, 1]);
+    }
 
     site.shell.sh(&format!("export ETCDCTL_ENDPOINTS={}", site.hosts[0].client_url()));
     site.run_until_accepted(EQUAL_WRITES);
@@ -143,8 +149,25 @@ fn store_whose_records_a_snapshot_contradicts_is_kept() {
     ));
 
     let copies = format!("{} other-side", site.hosts[0].data_dir().display());
-    let output = site.run(&format!("nornutl recover {copies} --data-dir new"));
-    assert!(!output.stdout.contains("No write"), "{output:?}");
+    let output = site.run(&format!("nornutl recover {copies} --data-dir new --yes"));
+    assert!(!output.status.success(), "{output:?}");
+    assert!(output.stderr.contains("--use"), "{output:?}");
+}
+
+/// Neither a record of the terms nor the keys show the rollback.
+#[test]
+fn store_that_a_snapshot_does_not_provably_continue_is_kept() {
+    let mut site = site_with_rolled_back_majority("nornctl put large 1 && nornctl put large 2", 1);
+
+    let data_dir = site.hosts[2].data_dir();
+    site.shell.sh(&format!("rm {}/member/snap/*.snap", data_dir.display()));
+    site.hosts[2].launch();
+    site.hosts[2]
+        .server
+        .wait_log("no record of the terms shows that the leader's snapshot continues");
+
+    let quarantine = data_dir.join("member/quarantine");
+    site.shell.sh(&format!("grep -rqa only-on-n3 {}/*-replaced-rev", quarantine.display()));
 }
 
 #[test]
@@ -176,11 +199,25 @@ fn assert_compacted_rollback_is_found(catch_up_entries: u64) {
         assert!(output.stderr.contains("--use"), "{output:?}");
     }
 
-    // A damaged directory is salvaged, and must still show its terms.
-    fs::remove_dir_all(survivor.join("member/wal")).unwrap();
-    let copies = format!("{} {}", site.hosts[0].data_dir().display(), survivor.display());
-    let output = site.run(&format!("nornutl recover {copies} --data-dir new"));
-    assert!(output.stdout.contains("damaged") && !output.stdout.contains("No write"), "{output:?}");
+    // A damaged directory is salvaged, and must still show its terms: from its snapshot file, or
+    // from its WAL.
+    let rolled_back = site.hosts[0].data_dir();
+    let overwrite_wal =
+        "rm snap/*.snap && printf damage | dd of=$(ls wal/*.wal) bs=1 seek=300 conv=notrunc";
+    let overwrite_late_entry = "rm snap/*.snap && wal=$(ls wal/*.wal) && \
+        printf damage | dd of=$wal bs=1 seek=$(grep -abo only-on-n3 $wal | cut -d: -f1) conv=notrunc";
+    for damage in ["rm -r wal", overwrite_wal, overwrite_late_entry] {
+        site.shell.sh(&format!("rm -rf copy && cp -a {} copy", survivor.display()));
+        site.shell.sh(&format!("(cd copy/member && {damage})"));
+
+        let copies = format!("{} copy", rolled_back.display());
+        let output = site.run(&format!("nornutl recover {copies} --data-dir new"));
+        assert!(
+            output.stdout.contains("damaged") && !output.stdout.contains("No write"),
+            "{output:?}"
+        );
+        assert!(output.stderr.contains("--use"), "{output:?}");
+    }
 }
 
 #[test]
