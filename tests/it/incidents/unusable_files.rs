@@ -4,6 +4,7 @@ use std::fs;
 
 use norn_command::temporary::Temporary;
 use norn_membership::Remedy;
+use norn_storage::snap_file::SnapName;
 
 use super::operator;
 use super::recoveries::single_member;
@@ -80,6 +81,13 @@ fn unfinished_restore_is_not_taken_for_an_empty_directory() {
 
 const EQUAL_WRITES: &str = "for n in $(seq 6); do nornctl put small $n; done";
 
+fn newest_checkpoint_term(data_dir: &std::path::Path) -> i64 {
+    let files = fs::read_dir(data_dir.join("member/snap")).unwrap().flatten();
+    let names = files.filter_map(|file| SnapName::parse(file.file_name().to_str()?));
+
+    names.map(|name| name.term.cast_signed()).max().unwrap_or(0)
+}
+
 /// Only the third member, which is stopped, has the key `precious`. The others were rolled back,
 /// and have run `later_writes` in its place.
 fn site_with_rolled_back_majority(later_writes: &str, catch_up_entries: u64) -> Site {
@@ -95,12 +103,23 @@ fn site_with_rolled_back_majority(later_writes: &str, catch_up_entries: u64) -> 
     }
     site.start_hosts(0..3);
 
-    // These put a checkpoint into the term, after which the log no longer has its beginning.
-    site.run_until_accepted(EQUAL_WRITES);
     site.run_until_accepted("nornctl put precious only-on-n3 && nornctl put heartbeat alive");
-    let survivors_term = site.header_field_at(2, "raft_term");
-    site.hosts[2].stop();
+
+    // After a checkpoint in the last term, the log no longer has the beginning of any.
+    let mut equal_rounds = 0;
+    let survivors_term = loop {
+        let term = site.header_field_at(2, "raft_term");
+        if newest_checkpoint_term(&site.hosts[2].data_dir()) == term {
+            break term;
+        }
+
+        site.run_until_accepted(EQUAL_WRITES);
+        equal_rounds += 1;
+    };
+
+    // In the other order, a handover could begin another term.
     site.kill_hosts([0, 1]);
+    site.hosts[2].stop();
 
     for host in &site.hosts[..2] {
         host.mount(&host.data_dir().with_extension("vm"));
@@ -114,8 +133,10 @@ fn site_with_rolled_back_majority(later_writes: &str, catch_up_entries: u64) -> 
     }
 
     site.shell.sh(&format!("export ETCDCTL_ENDPOINTS={}", site.hosts[0].client_url()));
-    site.run_until_accepted(EQUAL_WRITES);
     site.run_until_accepted(later_writes);
+    for _ in 0..equal_rounds {
+        site.run_until_accepted(EQUAL_WRITES);
+    }
 
     // These writes outweigh the store, so only `catch_up_entries` keeps them in the log.
     site.shell.sh("for n in $(seq 20); do printf %050000d $n | nornctl put large; done");

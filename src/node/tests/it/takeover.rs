@@ -122,6 +122,26 @@ fn a_lost_snapshot_file_does_not_matter() {
     assert_eq!(world.node(FIRST).raft().conf_state().voters.len(), 3);
 }
 
+#[test]
+fn snapshot_file_of_another_cluster_does_not_supply_the_members() {
+    let snapshot_files = |disk: &MemDisk| {
+        let names = snap_dir_names(disk).into_iter().filter(|name| name.ends_with(".snap"));
+        names.map(|name| FileName::new("member/snap").join(&name)).collect::<Vec<_>>()
+    };
+
+    let other = load_fixture("restored");
+    let foreign = other.read_at(&snapshot_files(&other)[0], 0, 1 << 20).unwrap();
+
+    let mut disk = load_fixture("learners");
+    for file in snapshot_files(&disk) {
+        write_file(&mut disk, file, foreign.clone());
+    }
+
+    let world = cluster_on_disk(FIRST, disk);
+    let voters = world.node(FIRST).raft().conf_state().voters;
+    assert!(voters.len() == 3 && voters.contains(&NodeId(FIRST)), "{voters:?}");
+}
+
 /// A snapshot file without a record in the log may be from any time.
 #[test]
 fn snapshot_file_without_wal_record_is_ignored() {
