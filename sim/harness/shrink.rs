@@ -8,6 +8,10 @@ use std::time::{Duration, Instant};
 use crate::case_result::CaseResult;
 use crate::report::Stats;
 
+/// A run without a crash or a partition has more events, but is easier to read. So a reduction may
+/// exceed the fewest events so far by this part of them.
+const GROWTH_DIVISOR: u64 = 10;
+
 /// Limits for the number of runs and for the time.
 pub struct Budget {
     runs: usize,
@@ -30,6 +34,8 @@ impl Budget {
 pub struct Search<C, R> {
     run: R,
     budget: Budget,
+    /// No longer run is accepted. It begins at the original run's events, and never rises.
+    events_max: u64,
     pub best: C,
     /// The statistics of the best case's run.
     pub stats: Stats,
@@ -48,6 +54,7 @@ impl<C: Clone + PartialEq, R: Fn(&C) -> Result<CaseResult, String>> Search<C, R>
         Ok(invariant.map(|invariant| Search {
             run,
             budget,
+            events_max: stats.events,
             best,
             stats,
             invariant,
@@ -110,8 +117,8 @@ impl<C: Clone + PartialEq, R: Fn(&C) -> Result<CaseResult, String>> Search<C, R>
         Ok(())
     }
 
-    /// Runs the best case so far with a change. If it violates the same invariant, it becomes the
-    /// new best.
+    /// Runs the best case so far with a change. If it violates the same invariant, and has not
+    /// grown, it becomes the new best.
     pub fn attempt(&mut self, what: &str, change: impl FnOnce(&mut C)) -> Result<bool, String> {
         let mut case = self.best.clone();
         change(&mut case);
@@ -122,17 +129,48 @@ impl<C: Clone + PartialEq, R: Fn(&C) -> Result<CaseResult, String>> Search<C, R>
         self.runs += 1;
         let ran = (self.run)(&case)?;
 
-        // Without some of its steps, a small simulation may fail only in its long recovery.
-        let has_grown = ran.stats.small_run.is_some() && ran.stats.events > self.stats.events;
+        // Without some of its parts, a run may fail only much later, as in its recovery.
+        let events = ran.stats.events;
+        let has_grown = events > self.events_max;
         if ran.invariant.as_ref() != Some(&self.invariant) || has_grown {
             return Ok(false);
         }
 
+        self.events_max = self.events_max.min(events + events / GROWTH_DIVISOR);
         self.best = case;
         self.stats = ran.stats;
         if let Some(describe) = self.describe {
             println!("run {:3}, {what}: {}", self.runs, describe(&self.best, &self.stats));
         }
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::RunStatus;
+    use crate::tally::EventCounts;
+
+    /// A case is its number of events, and always fails.
+    fn run(events: &u64) -> Result<CaseResult, String> {
+        Ok(CaseResult {
+            exit: RunStatus::Safety,
+            stats: Stats { events: *events, ..Stats::default() },
+            tally: EventCounts::default(),
+            invariant: Some("Water flows down.".to_owned()),
+            text: String::new(),
+        })
+    }
+
+    #[test]
+    fn shrunk_case_is_never_longer_than_the_original_and_does_not_creep_back() {
+        let mut search = Search::begin(&1_000, Budget::new(10, None), run).unwrap().unwrap();
+
+        let attempts = [(1_001, false), (500, true), (550, true), (551, false)];
+        for (events, is_accepted) in attempts {
+            assert_eq!(search.attempt("events", |case| *case = events), Ok(is_accepted));
+        }
+        assert_eq!(search.best, 550);
     }
 }
