@@ -1,6 +1,9 @@
 //! Tests of the simulator: a few hundred seeds, the same seed twice, past failures, and planted
 //! bugs that must be found.
 
+#[cfg(madsim)]
+#[path = "it/clocks.rs"]
+mod clocks;
 #[path = "it/failures.rs"]
 mod failures;
 #[cfg(not(madsim))]
