@@ -1,6 +1,37 @@
-//! The first difference between two values, so that a failure fits on a screen.
+//! Only the differences between two values, so that a failure fits on a screen.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+
+/// Further rows that differ are only counted.
+const ROWS_MAX: usize = 20;
+
+/// A state as text, by the names of its parts.
+pub type Rows = BTreeMap<String, String>;
+
+/// Lists the rows in which two states differ: each row's name, and under it both values with the
+/// names of their sides. `None` if the states are equal.
+pub fn differing_rows(sides: [(&str, &Rows); 2]) -> Option<String> {
+    let [(one_name, one), (other_name, other)] = sides;
+    let differs = |row: &&String| one.get(*row) != other.get(*row);
+    let differing: BTreeSet<_> = one.keys().chain(other.keys()).filter(differs).collect();
+
+    let width = one_name.len().max(other_name.len()) + 1;
+    let mut lines = Vec::new();
+    for row in differing.iter().take(ROWS_MAX) {
+        lines.push((*row).clone());
+
+        for (name, rows) in sides {
+            let value = rows.get(*row).map_or("no such row", String::as_str);
+            lines.push(format!("  {:width$} {value}", format!("{name}:")));
+        }
+    }
+
+    if differing.len() > ROWS_MAX {
+        lines.push(format!("and {} more rows", differing.len() - ROWS_MAX));
+    }
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
 
 /// Names the first field in which two values differ, and shows it for both.
 pub fn first_difference(actual: &impl Debug, expected: &impl Debug) -> String {
@@ -92,6 +123,23 @@ mod tests {
     fn response(terms: &[u64]) -> Message {
         let entries = terms.iter().map(|&term| Entry { term: Term(term), ..Entry::default() });
         Message { entries: entries.collect(), ..Message::default() }
+    }
+
+    #[test]
+    fn lists_every_differing_row_with_both_names() {
+        let rows = |rows: &[(&str, &str)]| -> Rows {
+            rows.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        };
+        let one = rows(&[("a", "1"), ("b", "2"), ("c", "3")]);
+        let other = rows(&[("a", "1"), ("b", "5")]);
+
+        let listed = differing_rows([("n1", &one), ("n10", &other)]).unwrap();
+        assert_eq!(listed, "b\n  n1:  2\n  n10: 5\nc\n  n1:  3\n  n10: no such row");
+        assert_eq!(differing_rows([("n1", &one), ("n2", &one)]), None);
+
+        let many: Rows = (0..23).map(|row| (row.to_string(), String::new())).collect();
+        let listed = differing_rows([("n1", &many), ("n2", &Rows::new())]).unwrap();
+        assert!(listed.ends_with("\nand 3 more rows"), "{listed}");
     }
 
     #[test]

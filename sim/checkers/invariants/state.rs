@@ -1,15 +1,14 @@
 //! A member's whole state, including derived data, equals the model's state at its applied index.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use norn_harness::difference::{Rows, differing_rows};
 use norn_harness::failure::{CheckResult, Failure};
 use norn_node::{Member, Node, Reader};
 
 use crate::checkers::model::Model;
 use crate::checkers::model::state::ModelState;
-
-type Rows = BTreeMap<String, String>;
 
 /// The rows that a new cluster takes over from the one whose data it has.
 const DATA_ROWS: [&str; 6] = ["key ", "lease", "stored lease", "authentication", "user ", "role "];
@@ -105,17 +104,16 @@ fn compare<R: Reader>(
         return Ok(());
     }
 
-    let actual = node.state_rows();
-    let expected = expected_rows(&model.state(index), node.config().lease_ttl_min());
-    let differs = |name: &&String| actual.get(*name) != expected.get(*name) && is_compared(name);
-    let Some(name) = actual.keys().chain(expected.keys()).find(differs) else { return Ok(()) };
+    let mut actual = node.state_rows();
+    let mut expected = expected_rows(&model.state(index), node.config().lease_ttl_min());
+    for rows in [&mut actual, &mut expected] {
+        rows.retain(|name, _| is_compared(name));
+    }
 
-    let actual = actual.get(name).map_or("no such row", String::as_str);
-    let expected = expected.get(name).map_or("no such row", String::as_str);
-    let detail = format!(
-        "n{} at entry {index}, {name}\n  actual:   {actual}\n  expected: {expected}",
-        host + 1
-    );
+    let difference = differing_rows([("actual", &actual), ("expected", &expected)]);
+    let Some(difference) = difference else { return Ok(()) };
+
+    let detail = format!("n{} at entry {index}, {difference}", host + 1);
     Err(Failure::new("A member's state matches the committed log.", detail))
 }
 

@@ -14,10 +14,10 @@ use norn_node::{CallId, Config, Error, Method, NodeInput};
 use norn_raft::Message;
 use norn_storage::DiskQueue;
 
-use self::comparison::assert_same_state;
 use self::membership::RequestedChanges;
 use super::Steps;
 use super::test_cluster::{RunningNode, TestCluster};
+use super::tracing::MemberNumbers;
 use crate::checkers::invariants::bounds;
 use crate::workload::weighted_index;
 
@@ -122,6 +122,7 @@ pub(super) struct FaultyCluster<'a> {
     pub(super) steps: &'a Steps,
     pub(super) cluster: TestCluster,
     pub(super) members: Vec<u64>,
+    numbers: MemberNumbers,
     /// Members that must not restart, because a case has damaged their files.
     pub(super) damaged: BTreeSet<u64>,
     /// Members whose process is stopped. They get neither time nor messages.
@@ -161,7 +162,7 @@ impl<'a> FaultyCluster<'a> {
             tune(rng, config);
         });
 
-        super::tracing::observe(&mut cluster, steps);
+        let numbers = super::tracing::observe(&mut cluster, steps);
 
         let mut weights = WEIGHTS.map(|(_, weight)| weight).to_vec();
         for weight in &mut weights[FIRST_FAULT..] {
@@ -172,6 +173,7 @@ impl<'a> FaultyCluster<'a> {
             rng,
             steps,
             members: cluster.nodes.keys().copied().collect(),
+            numbers,
             cluster,
             damaged: BTreeSet::new(),
             paused: BTreeMap::new(),
@@ -422,8 +424,7 @@ impl<'a> FaultyCluster<'a> {
 
     /// Records a step with its member.
     pub(super) fn record(&self, name: &'static str, member: u64) {
-        let position = self.members.iter().position(|id| *id == member);
-        self.steps.record_action(name, position);
+        self.steps.record_action(name, Some(self.numbers.of(member)));
     }
 
     pub(super) fn isolate(&mut self, member: u64) {
@@ -525,7 +526,7 @@ impl<'a> FaultyCluster<'a> {
 
         let mut nodes = self.running().map(|id| self.cluster.node(id));
         let first = nodes.next().expect("a member leads");
-        nodes.for_each(|node| assert_same_state(node, first));
+        nodes.for_each(|node| self.assert_same_state(node, first));
     }
 
     /// Runs a cluster without clients until no member holds anything for the earlier ones.

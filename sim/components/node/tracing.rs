@@ -1,5 +1,6 @@
 //! Passes the events of a test cluster to the trace of its small simulation.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
 use norn_harness::small_runs::Steps;
@@ -8,22 +9,38 @@ use norn_node::NodeInput;
 use super::test_cluster::{Observed, TestCluster};
 use crate::event_log::of_node::{describe_input, status_of};
 
-/// Does nothing unless the run is recorded. Members are numbered in the order of their IDs.
-pub(super) fn observe(cluster: &mut TestCluster, steps: &Steps) {
-    if !steps.is_recorded() {
-        return;
+/// The numbers of the members in the trace. The initial members come in the order of their IDs, and
+/// added ones follow. A removal changes no number.
+#[derive(Clone)]
+pub(super) struct MemberNumbers(Rc<RefCell<Vec<u64>>>);
+
+impl MemberNumbers {
+    pub(super) fn of(&self, id: u64) -> usize {
+        let mut ids = self.0.borrow_mut();
+
+        ids.iter().position(|known| *known == id).unwrap_or_else(|| {
+            ids.push(id);
+            ids.len() - 1
+        })
     }
+}
 
-    let members: Vec<u64> = cluster.nodes.keys().copied().collect();
-    (0..members.len()).for_each(|node| steps.start(node));
+/// Numbers the members. If the run is recorded, their events go to `steps` from now on.
+pub(super) fn observe(cluster: &mut TestCluster, steps: &Steps) -> MemberNumbers {
+    let ids = cluster.nodes.keys().copied().collect();
+    let numbers = MemberNumbers(Rc::new(RefCell::new(ids)));
 
-    // A member that was added has no process, so all such members share a number.
-    let number =
-        move |id: u64| members.iter().position(|known| *known == id).unwrap_or(members.len());
-    let steps = steps.clone();
+    if steps.is_recorded() {
+        record_events(cluster, steps.clone(), numbers.clone());
+    }
+    numbers
+}
+
+fn record_events(cluster: &mut TestCluster, steps: Steps, numbers: MemberNumbers) {
+    (0..cluster.nodes.len()).for_each(|node| steps.start(node));
 
     cluster.observer = Some(Rc::new(move |id, event| {
-        let node = number(id);
+        let node = numbers.of(id);
 
         match event {
             Observed::Start => steps.start(node),
@@ -37,7 +54,9 @@ pub(super) fn observe(cluster: &mut TestCluster, steps: &Steps) {
                 steps.begin_turn(node, inputs.iter().map(describe_input));
             }
             Observed::Turn { after, sent } => {
-                sent.iter().for_each(|message| steps.send(node, number(message.to.0), message));
+                for message in sent {
+                    steps.send(node, numbers.of(message.to.0), message);
+                }
                 steps.end_turn(node, || status_of(after));
             }
         }

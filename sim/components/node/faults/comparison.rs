@@ -2,6 +2,7 @@
 
 use std::ops::{ControlFlow, RangeInclusive};
 
+use norn_harness::difference::{Rows, differing_rows};
 use norn_mvcc::{KeyMeta, KeyRange};
 use norn_node::Node;
 use norn_storage::MemDisk;
@@ -20,33 +21,66 @@ impl FaultyCluster<'_> {
         peers.retain(|peer| !std::ptr::eq(*peer, node));
 
         match peers.iter().find(|peer| peer.applied() == node.applied()) {
-            Some(peer) => assert_same_state(node, peer),
-            None => peers.iter().for_each(|peer| assert_same_history(node, peer)),
+            Some(peer) => self.assert_same_state(node, peer),
+            None => peers.iter().for_each(|peer| self.assert_same_history(node, peer)),
         }
     }
-}
 
-/// Compares two members that have applied the same entries.
-pub(super) fn assert_same_state(one: &Node<MemDisk>, other: &Node<MemDisk>) {
-    let rows = one.state_rows();
-    let other_rows = other.state_rows();
+    /// Compares two members that have applied the same entries.
+    pub(super) fn assert_same_state(&self, one: &Node<MemDisk>, other: &Node<MemDisk>) {
+        self.assert_same_rows([(one, one.state_rows()), (other, other.state_rows())]);
+    }
 
-    for name in rows.keys().chain(other_rows.keys()) {
-        assert_eq!(rows.get(name), other_rows.get(name), "members differ in {name:?}");
+    /// Compares the revisions that both members have.
+    fn assert_same_history(&self, one: &Node<MemDisk>, other: &Node<MemDisk>) {
+        let oldest = one.store().compacted().max(other.store().compacted()).max(1);
+        let newest = one.store().current().min(other.store().current());
+        if oldest > newest {
+            return;
+        }
+
+        let versions = key_versions(one, &(oldest..=newest));
+        let other_versions = key_versions(other, &(oldest..=newest));
+
+        // Only a failure is worth the time that the text takes.
+        if versions != other_versions {
+            self.assert_same_rows([(one, rows_of(&versions)), (other, rows_of(&other_versions))]);
+        }
+    }
+
+    fn assert_same_rows(&self, sides: [(&Node<MemDisk>, Rows); 2]) {
+        let [(one, rows), (other, other_rows)] = sides;
+        if rows == other_rows {
+            return;
+        }
+
+        let name = self.name_of(one);
+        let other_name = self.name_of(other);
+        let difference = differing_rows([(&name, &rows), (&other_name, &other_rows)]);
+
+        panic!(
+            "{name} at entry {} and {other_name} at entry {} differ in:\n{}",
+            one.applied(),
+            other.applied(),
+            difference.expect("the rows differ")
+        );
+    }
+
+    /// The name of a member in the trace, or of the copy of one.
+    fn name_of(&self, node: &Node<MemDisk>) -> String {
+        let number = self.numbers.of(node.id()) + 1;
+        let is_member = self.running().any(|id| std::ptr::eq(self.cluster.node(id), node));
+
+        if is_member { format!("n{number}") } else { format!("a copy of n{number}") }
     }
 }
 
-/// Compares the revisions that both members have.
-fn assert_same_history(one: &Node<MemDisk>, other: &Node<MemDisk>) {
-    let oldest = one.store().compacted().max(other.store().compacted()).max(1);
-    let newest = one.store().current().min(other.store().current());
-    if oldest > newest {
-        return;
-    }
+fn rows_of(versions: &[KeyVersion]) -> Rows {
+    let row = |(key, revision, meta): &KeyVersion| {
+        (format!("key {} at revision {revision}", key.escape_ascii()), format!("{meta:?}"))
+    };
 
-    let revisions = oldest..=newest;
-    let versions = key_versions(one, &revisions);
-    assert_eq!(versions, key_versions(other, &revisions), "members differ in {revisions:?}");
+    versions.iter().map(row).collect()
 }
 
 /// The keys at the first revision, and their changes in the later ones.
