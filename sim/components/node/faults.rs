@@ -576,6 +576,13 @@ impl<'a> FaultyCluster<'a> {
     }
 }
 
+/// Draws the size of a cluster. Shrinking may replace it with the first of `sizes`, the smallest.
+pub(super) fn draw_size(rng: &mut Rng, steps: &Steps, sizes: &[u64]) -> u64 {
+    let size = *rng.pick(sizes);
+
+    if steps.keeps_next(rng.state()) { size } else { sizes[0] }
+}
+
 /// Logs so small that a member which misses a few entries needs the WAL, or a snapshot.
 fn draw_settings(rng: &mut Rng, config: &mut Config) {
     config.tick_ms = TICK_MS;

@@ -8,7 +8,7 @@ use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 
 use super::Steps;
-use super::faults::FaultyCluster;
+use super::faults::{FaultyCluster, draw_size};
 use super::hashes::Hashes;
 use super::key_history::{self, KeyHistory};
 use super::transactions::Transactions;
@@ -55,7 +55,7 @@ struct Case<'a> {
 }
 
 pub(super) fn run(mut rng: Rng, steps: &Steps) {
-    let size = *rng.pick(&[1, 3, 3]);
+    let size = draw_size(&mut rng, steps, &[1, 3, 3]);
     let mut weights = WEIGHTS.map(|(_, weight)| weight);
     for weight in &mut weights[2..] {
         *weight *= *rng.pick(&[0, 1, 1, 3]);
@@ -70,8 +70,10 @@ pub(super) fn run(mut rng: Rng, steps: &Steps) {
     };
 
     for _ in 0..case.faulty.rng.between(0, INITIAL_WRITES_MAX) {
-        case.step(Step::Write);
-        case.faulty.cluster.deliver_all();
+        if case.faulty.keeps_next_step() {
+            case.step(Step::Write);
+            case.faulty.cluster.deliver_all();
+        }
     }
     for _ in 0..STEPS {
         if !case.faulty.keeps_next_step() {
@@ -126,9 +128,11 @@ impl Case<'_> {
         faulty.wait_until_idle();
 
         // What a member has in memory may hide what its files lack.
-        let restarted = faulty.draw_member();
-        faulty.crash(restarted);
-        faulty.settle(&[]);
+        if faulty.keeps_next_step() {
+            let restarted = faulty.draw_member();
+            faulty.crash(restarted);
+            faulty.settle(&[]);
+        }
 
         for member in faulty.members.clone() {
             check_store(&mut faulty, member, &history, transactions.known.compacted);

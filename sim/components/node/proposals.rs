@@ -5,13 +5,13 @@
 use norn_harness::rng::Rng;
 
 use super::Steps;
-use super::faults::FaultyCluster;
+use super::faults::{FaultyCluster, draw_size};
 use super::writes::Writes;
 
 const STEPS: usize = 80;
 
 pub(super) fn run(mut rng: Rng, steps: &Steps) {
-    let size = *rng.pick(&[3, 3, 3, 5]);
+    let size = draw_size(&mut rng, steps, &[3, 3, 3, 5]);
     let faulty = &mut FaultyCluster::start(rng, steps, size, |_, _| {});
 
     let mut writes = Writes::default();

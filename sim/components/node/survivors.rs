@@ -26,15 +26,27 @@ struct Disaster {
 
 pub(super) fn run(mut rng: Rng, steps: &Steps) {
     let disaster = Disaster::draw(&mut rng, steps);
-    disaster.check_advice();
+
+    if steps.keeps_next(rng.state()) {
+        steps.record_action("every server advises", None);
+        disaster.check_advice();
+    }
 
     for own in 0..disaster.servers.len() {
+        if !steps.keeps_next(rng.state()) {
+            continue;
+        }
+
         match &disaster.servers[own].directory {
             Directory::Data(data) => {
                 let is_forced = rng.chance_permille(500);
+                steps.record_action(if is_forced { "force" } else { "recover" }, Some(own));
                 disaster.check_new_cluster(own, data, is_forced);
             }
-            Directory::Empty { .. } => disaster.check_empty_server(own),
+            Directory::Empty { .. } => {
+                steps.record_action("start without data", Some(own));
+                disaster.check_empty_server(own);
+            }
             _ => {}
         }
     }
@@ -52,13 +64,16 @@ impl Disaster {
         let silent_permille = *rng.pick(&[0, 0, 300]);
         let mut servers = Vec::new();
         for (member, log) in members.iter().zip(&logs) {
-            let directory = if rng.chance_permille(silent_permille) {
+            // A server that shrinking leaves out is empty.
+            let is_kept = steps.keeps_next(rng.state());
+
+            let directory = if is_kept && rng.chance_permille(silent_permille) {
+                steps.record("silent", member.id);
                 Directory::Unknown { cause: "connection refused".to_owned() }
-            } else if member.has_run && rng.chance_permille(500) {
+            } else if is_kept && member.has_run && rng.chance_permille(500) {
                 steps.record("survivor", member.id);
                 Directory::Data(report(member.id, log, &members))
             } else {
-                steps.record("empty", member.id);
                 Directory::Empty { member: FIRST_GENERATED_ID + member.id }
             };
 

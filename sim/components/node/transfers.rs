@@ -61,14 +61,19 @@ struct Request {
 pub(super) fn run(mut rng: Rng, steps: &Steps) {
     // The sender's window must be smaller than the transfer, or it would send everything again.
     let _knobs = norn_knobs::randomize(rng.next(), u8::MAX);
-    let mut transfer = Transfer::new(rng);
+    let mut transfer = Transfer::new(rng, steps);
 
     for number in 0.. {
+        let has_faults = number < FAULTY_REQUESTS_MAX;
+        if has_faults && !steps.keeps_next(transfer.rng.state()) {
+            continue;
+        }
+
         let start = transfer.buffer.start();
         let is_intact = transfer.has_stored(start.offset);
         steps.record("request from", start.offset);
 
-        transfer.begin_request(number < FAULTY_REQUESTS_MAX);
+        transfer.begin_request(has_faults);
         let files = transfer.files.clone();
         let result = run_to_end(receive_segments(&mut transfer, &files, start));
 
@@ -97,12 +102,17 @@ fn run_to_end<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl Transfer {
-    fn new(mut rng: Rng) -> Transfer {
+    fn new(mut rng: Rng, steps: &Steps) -> Transfer {
         let mut files = Vec::new();
         let mut source = Vec::new();
         let mut export = VecDeque::new();
 
         for number in 0..rng.between(1, 8) {
+            // A transfer has at least one segment.
+            if number > 0 && !steps.keeps_next(rng.state()) {
+                continue;
+            }
+
             let segment_start = source.len();
             for _ in 0..rng.between(1, 6) {
                 let part = vec![rng.between(1, 255) as u8; rng.between(1, 1_500) as usize];
@@ -112,6 +122,7 @@ impl Transfer {
 
             let name = FileName::new(DIR).join(&number.to_string());
             files.push((name, (source.len() - segment_start) as u64));
+            steps.record("a segment ends at", source.len() as u64);
         }
 
         let (buffer, request) = Default::default();
@@ -183,6 +194,8 @@ impl Transfer {
 
     /// What happens to the receiver's files between two requests.
     fn interrupt(&mut self, steps: &Steps) {
+        steps.record("the request breaks at", self.request.received);
+
         if self.request.ends_process && self.rng.chance_permille(300) {
             steps.record("power loss at", self.request.received);
             self.disk.crash(self.rng.next());

@@ -9,7 +9,7 @@ use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 
 use super::Steps;
-use super::faults::FaultyCluster;
+use super::faults::{FaultyCluster, draw_size};
 use super::key_history::{self, KeyHistory};
 use super::transactions::Operation;
 use super::watch_clients::{self, WatchClients};
@@ -30,7 +30,7 @@ struct Case<'a> {
 }
 
 pub(super) fn run(mut rng: Rng, steps: &Steps) {
-    let size = *rng.pick(&[1, 1, 1, 3]);
+    let size = draw_size(&mut rng, steps, &[1, 1, 1, 3]);
     let faulty = FaultyCluster::start(rng, steps, size, |rng, config| {
         watch_clients::draw_limits(rng, config);
         config.compact_records = 2;
@@ -40,7 +40,9 @@ pub(super) fn run(mut rng: Rng, steps: &Steps) {
 
     let mut case = Case::new(faulty);
     for _ in 0..10 {
-        case.write();
+        if case.faulty.keeps_next_step() {
+            case.write();
+        }
     }
     for _ in 0..STEPS {
         if !case.faulty.keeps_next_step() {
