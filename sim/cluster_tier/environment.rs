@@ -20,8 +20,7 @@ use super::state::{Event, State};
 use crate::checkers::invariants::state::check_data;
 use crate::driver::MemberStatus;
 use crate::driver::operator::MemberReport;
-use crate::event_log::of_node::fold_response;
-use crate::event_log::of_node::status_of;
+use crate::event_log::of_node::{describe_outputs, fold_response, status_of};
 use crate::machine::CrashPoint;
 use crate::run_plan::options::{checkpoint_interval_ms, watch_limits};
 
@@ -205,27 +204,8 @@ impl Environment for SeededEnvironment {
     }
 
     fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
-        let state = &self.state;
-        check_restored_data(state, host, node);
-        if state.is_over.get() {
-            return;
-        }
-
-        if host >= state.options.nodes && node.needs_bootstrap_check() {
-            let invariant = "A member that joins is never taken for an initial member.";
-            let detail = format!("n{}: {:?}", host + 1, node.raft().status());
-            state.fail(Failure::new(invariant, detail));
-        }
-
-        state.counts.borrow_mut().turns += 1;
-        state.trace.borrow_mut().record_status(State::now_us(), host, status_of(node));
-        record_member_status(state, host, node);
-        trigger_faults(state, host, node);
-        observe_membership(state, node);
-
-        if let Err(failure) = check_node(state, host, node) {
-            state.fail(failure);
-        }
+        observe_turn(&self.state, host, node);
+        self.state.end_turn();
     }
 
     fn on_log_line(&mut self, host: Host, line: &str) {
@@ -315,6 +295,7 @@ impl Environment for SeededEnvironment {
         for (_, result) in &output.replies {
             fold_response(&mut trace, result);
         }
+        trace.add_outputs(describe_outputs(&output.messages, &output.replies));
 
         if !self.state.is_over.get() {
             self.state.monitors.borrow_mut().of(host).on_output(output);
@@ -328,6 +309,8 @@ impl Environment for SeededEnvironment {
     }
 
     fn on_inputs(&mut self, host: Host, inputs: &[NodeInput]) {
+        self.state.begin_turn(host, inputs);
+
         if !self.state.is_over.get() {
             self.state.monitors.borrow_mut().of(host).on_inputs(inputs);
         }
@@ -344,6 +327,30 @@ impl Environment for SeededEnvironment {
             };
             self.record_arrival(host, message);
         }
+    }
+}
+
+/// Records and checks the state of a member after a turn.
+fn observe_turn(state: &State, host: Host, node: &Node<Reader>) {
+    check_restored_data(state, host, node);
+    if state.is_over.get() {
+        return;
+    }
+
+    if host >= state.options.nodes && node.needs_bootstrap_check() {
+        let invariant = "A member that joins is never taken for an initial member.";
+        let detail = format!("n{}: {:?}", host + 1, node.raft().status());
+        state.fail(Failure::new(invariant, detail));
+    }
+
+    state.counts.borrow_mut().turns += 1;
+    state.trace.borrow_mut().record_status(State::now_us(), host, status_of(node));
+    record_member_status(state, host, node);
+    trigger_faults(state, host, node);
+    observe_membership(state, node);
+
+    if let Err(failure) = check_node(state, host, node) {
+        state.fail(failure);
     }
 }
 

@@ -12,7 +12,7 @@ use norn_harness::fault_log::{ClusterFault, MachineFault, OPEN_ENDED};
 use norn_harness::record::EventKind;
 use norn_harness::rng::Rng;
 use norn_harness::trace::Trace;
-use norn_node::Credentials;
+use norn_node::{Credentials, NodeInput};
 use norn_server::connections::tls::PeerTlsConnector;
 use norn_server::platform::runtime::simulated as world;
 use tempfile::TempDir;
@@ -37,6 +37,7 @@ use crate::driver::rules::{ArmedRules, DueStep};
 use crate::driver::watcher::WatchContext;
 use crate::driver::{MemberStatus, MemberView};
 use crate::event_log::history::{Op, OpRequest, Outcome};
+use crate::event_log::of_node::describe_inputs;
 use crate::event_log::watch_history::WatchHistory;
 use crate::machine::CrashPoint;
 use crate::run_plan::options::Options;
@@ -391,6 +392,27 @@ impl State {
     pub(crate) fn fail(&self, failure: Failure) {
         self.failure.borrow_mut().get_or_insert(failure);
         self.bell.notify_one();
+    }
+
+    /// Until [`State::end_turn`], a failure is attributed to this member and these inputs.
+    pub(super) fn begin_turn(&self, host: usize, inputs: &[NodeInput]) {
+        // The members run on for a moment after a failure.
+        if !self.has_failed() {
+            self.trace.borrow_mut().begin_turn(host, describe_inputs(inputs));
+        }
+    }
+
+    /// Also call it after a panic, which may have interrupted a turn.
+    pub(super) fn end_turn(&self) {
+        let mut trace = self.trace.borrow_mut();
+
+        if self.has_failed() {
+            // After a panic the runtime's clock is gone.
+            let last = trace.records.as_ref().and_then(|records| records.last());
+            let at_us = last.map_or(0, |record| record.at).max(State::now_us());
+            trace.record_violation(at_us);
+        }
+        trace.end_turn();
     }
 
     /// Runs a check, unless the model does not describe the running cluster.

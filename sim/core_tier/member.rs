@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use norn_harness::clock::Clock;
 use norn_harness::disk::SimDisk;
-use norn_harness::record::describe_message;
 use norn_node::{
     CallId, Config, Error, ExportPart, Host, HostEvent, LargeRange, NodeEvent, NodeInput, Ports,
     StreamId, WatchOutput,
@@ -12,6 +11,7 @@ use norn_raft::Message;
 use norn_storage::FileName;
 
 use crate::checkers::monitors::node::MemberMonitors;
+use crate::event_log::of_node::describe_outputs;
 use crate::machine::CrashPoint;
 
 pub(crate) struct Member {
@@ -90,12 +90,7 @@ pub(crate) struct TurnOutputs {
 impl TurnOutputs {
     /// The messages and the responses, one on each line of a report.
     pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
-        let replies = self
-            .replies
-            .iter()
-            .map(|(id, result)| format!("the response to call {}: {result:?}", id.0));
-
-        self.sent.iter().map(describe_message).chain(replies)
+        describe_outputs(&self.sent, &self.replies)
     }
 
     /// Reads each large response at once, for a run that does not pace its clients.

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use norn_harness::record::{NodeStatus, describe_message};
 use norn_harness::trace::Trace;
-use norn_node::{Error, Node, NodeInput, Reader};
+use norn_node::{CallId, Error, Node, NodeInput, Reader};
+use norn_raft::Message;
 
 pub(crate) fn status_of<R: Reader>(node: &Node<R>) -> NodeStatus {
     NodeStatus {
@@ -31,4 +32,22 @@ pub(crate) fn describe_input(input: &NodeInput) -> String {
         NodeInput::Wake => "a timer, or the completion of a write".to_owned(),
         other => format!("{other:?}"),
     }
+}
+
+/// A server's turn has no input if only a timer or its disk has woken it.
+#[cfg(madsim)]
+pub(crate) fn describe_inputs(inputs: &[NodeInput]) -> impl Iterator<Item = String> {
+    let inputs = if inputs.is_empty() { &[NodeInput::Wake] } else { inputs };
+
+    inputs.iter().map(describe_input)
+}
+
+pub(crate) fn describe_outputs(
+    messages: &[Message],
+    replies: &[(CallId, Result<Bytes, Error>)],
+) -> impl Iterator<Item = String> {
+    let replies =
+        replies.iter().map(|(id, result)| format!("the response to call {}: {result:?}", id.0));
+
+    messages.iter().map(describe_message).chain(replies)
 }
