@@ -21,17 +21,13 @@ pub(crate) mod services;
 #[cfg(madsim)]
 pub(crate) mod snapshots;
 
+/// Runs the components of the cluster tier. Call it outside of a simulation.
 #[cfg(madsim)]
-pub(crate) const OF_CLUSTER_TIER: crate::cluster_tier::run::ComponentRuns =
-    crate::cluster_tier::run::ComponentRuns {
-        in_runtime: |options, trace| protocols::check(options.seed, trace),
-        with_own_runtimes: |options, trace| {
-            if options.has_components() {
-                services::check(options, trace)?;
-            }
-            if snapshots::is_part_of(options) {
-                snapshots::check(options, trace)?;
-            }
-            Ok(())
-        },
-    };
+pub(crate) fn run_in_cluster_tier(
+    options: &crate::run_plan::options::Options,
+    runs: &mut norn_harness::small_runs::SmallRuns,
+) {
+    protocols::run_all(options, runs);
+    services::run(options, runs);
+    snapshots::run(options, runs);
+}

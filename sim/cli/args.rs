@@ -176,10 +176,21 @@ pub(crate) struct CaseFlags {
 
 impl CaseFlags {
     pub(crate) fn to_case(&self) -> Result<Case, String> {
-        let CaseFlags { seed, tier, profile, members, faults, duration, bug, plant, less } = self;
-        let mut case = Case { seed: seed.unwrap_or(0), ..Case::default() };
+        let mut case = Case::default();
 
-        for (flag, value) in [
+        for (flag, value) in self.given() {
+            case.apply_flag(flag, || Ok(value))?;
+        }
+        Ok(case)
+    }
+
+    /// The flags on the command line, with their values.
+    fn given(&self) -> Vec<(&'static str, String)> {
+        let CaseFlags { seed, tier, profile, members, faults, duration, bug, plant, less } = self;
+        let seed = seed.map(|seed| seed.to_string());
+
+        let all = [
+            ("--seed", &seed),
             ("--tier", tier),
             ("--profile", profile),
             ("--members", members),
@@ -188,12 +199,8 @@ impl CaseFlags {
             ("--bug", bug),
             ("--plant", plant),
             ("--less", less),
-        ] {
-            if let Some(value) = value {
-                case.apply_flag(flag, || Ok(value.clone()))?;
-            }
-        }
-        Ok(case)
+        ];
+        all.into_iter().filter_map(|(flag, value)| Some((flag, value.clone()?))).collect()
     }
 }
 
@@ -228,6 +235,11 @@ impl Args {
         self.case.plant.as_deref()
     }
 
+    /// Whether `--tier`, if it is given, names the tier of a regression case.
+    pub(crate) fn selects_tier_of(&self, case: &Case) -> bool {
+        self.case.tier.as_ref().is_none_or(|tier| tier == case.tier.name())
+    }
+
     fn command_name(&self) -> String {
         format!("{:?}", self.command()).to_lowercase()
     }
@@ -254,16 +266,22 @@ impl Args {
 
     /// Refuses flags that the command would ignore.
     fn check_flags(&self) -> Result<(), String> {
-        use Command::{Bugs, Flight, Mutants, Run, Sweep};
+        use Command::{Bugs, Coverage, Run, Sweep};
 
         let command = self.command();
         let name = self.command_name();
-        let has_own_cases = self.file().is_some() || matches!(command, Bugs | Flight | Mutants);
+        let has_range = matches!(command, Sweep | Coverage);
 
-        if has_own_cases && !self.case.to_case()?.choices.is_empty() {
-            Err(format!(
-                "{name} runs given cases, so it takes no --members, --faults or --duration"
-            ))
+        if let Some(flag) = self.ignored_case_flag() {
+            Err(format!("{name} runs given cases, so it takes no {flag}"))
+        } else if self.seeds.is_some() && !has_range {
+            Err(format!("{name} takes no --seeds: use sweep"))
+        } else if self.seeds.is_some() && self.case.seed.is_some() {
+            Err("give either --seed or --seeds".to_owned())
+        } else if self.shard.is_some() && !has_range && command != Bugs {
+            Err(format!("{name} takes no --shard: use sweep or bugs"))
+        } else if self.seed_file.is_some() && command != Bugs {
+            Err(format!("{name} takes no --file: use bugs"))
         } else if self.has_result_format() && !matches!(command, Run | Sweep | Bugs) {
             Err(format!("{name} takes neither --format json nor --junit"))
         } else if self.has_result_format() && (self.trace.is_some() || self.tla.is_some()) {
@@ -273,12 +291,27 @@ impl Args {
         }
     }
 
+    /// A flag that describes a case, although the command has its cases from elsewhere.
+    fn ignored_case_flag(&self) -> Option<&'static str> {
+        let has_file = self.file().is_some();
+        let honoured: &[&str] = match self.command() {
+            Command::Bugs => &["--tier"],
+            Command::Mutants if has_file => &["--tier", "--plant"],
+            Command::Mutants | Command::Flight => &["--plant"],
+            _ if has_file => &[],
+            _ => return None,
+        };
+
+        let mut given = self.case.given().into_iter().map(|(flag, _)| flag);
+        given.find(|flag| !honoured.contains(flag))
+    }
+
     fn select_cases(&self) -> Result<Vec<Case>, String> {
         let case = self.case.to_case()?;
         let has_seed = self.case.seed.is_some();
 
         let cases = match self.command() {
-            Command::Bugs => self.regression_cases(&case)?,
+            Command::Bugs => self.regression_cases()?,
             Command::Sweep | Command::Coverage => {
                 let default =
                     if has_seed { case.seed..case.seed.saturating_add(1) } else { 0..100 };
@@ -306,13 +339,13 @@ impl Args {
         if cases.is_empty() { Err("no seeds to run".to_owned()) } else { Ok(cases) }
     }
 
-    /// The cases of `--file`. With `--tier`, only those of the tier of `given`.
-    fn regression_cases(&self, given: &Case) -> Result<Vec<Case>, String> {
+    /// The cases of `--file`. With `--tier`, only those of that tier.
+    fn regression_cases(&self) -> Result<Vec<Case>, String> {
         let file = self.seed_file.as_deref().unwrap_or("sim/seeds.txt");
         let text = norn_go::text::read_file(file).map_err(|error| format!("{file}: {error}"))?;
 
         let mut cases = parse_seed_file(&text)?;
-        cases.retain(|case| self.case.tier.is_none() || case.tier == given.tier);
+        cases.retain(|case| self.selects_tier_of(case));
 
         // Regression cases must pass, so they run without their mutants.
         Ok(cases.into_iter().map(|case| Case { mutant: None, ..case }).collect())
@@ -381,10 +414,39 @@ mod tests {
             ("run --members 3 --less off=cluster", "need the cluster"),
             ("replay x.case --members 3", "takes no --members"),
             ("shrink --seed 1 --format json", "neither"),
+            ("run --seed 1 --less run=999", "has the small simulations 0 to"),
         ] {
             let error = parsed(wrong).unwrap_err().to_string();
             assert!(error.contains(remedy), "{wrong}: {error}");
         }
+    }
+
+    #[test]
+    fn flag_that_the_command_would_ignore_is_refused() {
+        for (wrong, remedy) in [
+            ("replay x.case --plant VoteTwice", "takes no --plant"),
+            ("shrink x.case --tier cluster", "takes no --tier"),
+            ("report x.case --out x.html --seed 2", "takes no --seed"),
+            ("bugs --profile storm", "takes no --profile"),
+            ("mutants --tier cluster", "takes no --tier"),
+            ("run --members 3 --seeds 0..10", "use sweep"),
+            ("sweep --seed 3 --seeds 0..10", "either"),
+            ("run --seed 1 --shard 1/2", "takes no --shard"),
+            ("sweep --file x.txt", "use bugs"),
+        ] {
+            let error = parsed(wrong).unwrap_err().to_string();
+            assert!(error.contains(remedy), "{wrong}: {error}");
+        }
+    }
+
+    #[test]
+    fn tier_selects_among_regression_cases() {
+        let cluster = Case { tier: Tier::Cluster, ..Case::default() };
+        let is_selected = |line: &str| parsed(line).unwrap().selects_tier_of(&cluster);
+
+        assert!(is_selected("mutants seeds.txt"));
+        assert!(is_selected("mutants seeds.txt --tier cluster"));
+        assert!(!is_selected("mutants seeds.txt --tier core"));
     }
 
     #[test]

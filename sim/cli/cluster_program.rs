@@ -11,6 +11,7 @@ use norn_harness::report::{RunStatus, Stats};
 use crate::cli::args::CaseFlags;
 use crate::cli::command::one::print_result;
 use crate::cli::coverage::with_facts;
+use crate::cli::runner::summarize_small_run;
 use crate::cluster_tier::run::{Report, run};
 use crate::components;
 use crate::event_log::history::Outcome;
@@ -63,11 +64,11 @@ fn run_case() -> Result<RunStatus, String> {
 
     if prints_coverage {
         return Ok(print_result(&with_facts(|| {
-            summarize(&run(case.options(), &components::OF_CLUSTER_TIER, false))
+            summarize(&run(case.options(), components::run_in_cluster_tier, false))
         })));
     }
 
-    let report = run(case.options(), &components::OF_CLUSTER_TIER, recording.is_some());
+    let report = run(case.options(), components::run_in_cluster_tier, recording.is_some());
     let result = summarize(&report);
 
     let state = &report.state;
@@ -75,8 +76,12 @@ fn run_case() -> Result<RunStatus, String> {
     if let (Some(file), Some(records)) = (recording, records) {
         let failure = state.failure.borrow();
         let hash = result.stats.hash;
-        Recording::new(state.options.setup(), hash, failure.as_ref(), records)
-            .write(file.as_ref())?;
+
+        let recording = match report.small_run {
+            Some(small_run) => small_run.into_recording(hash, failure.as_ref()),
+            None => Recording::new(state.options.setup(), hash, failure.as_ref(), records),
+        };
+        recording.write(file.as_ref())?;
     }
     Ok(print_result(&result))
 }
@@ -125,5 +130,10 @@ fn summarize(report: &Report) -> CaseResult {
         small_run: None,
     };
     let invariant = failure.as_ref().map(|failure| failure.invariant.to_owned());
-    CaseResult { exit, stats, tally: trace.tally.clone(), invariant, text }
+    let ran = CaseResult { exit, stats, tally: trace.tally.clone(), invariant, text };
+
+    match &report.small_run {
+        Some(small_run) => summarize_small_run(seed, small_run, failure.as_ref(), ran),
+        None => ran,
+    }
 }

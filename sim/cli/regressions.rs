@@ -14,7 +14,7 @@ use crate::cli::shrink::shrink;
 use crate::run_plan::case::{Case, parse_seed_line};
 use crate::run_plan::reductions::Reductions;
 
-/// Checks the cases of `file`, or only those of one mutant, and replaces the stale ones.
+/// Checks the cases of `file`, or only those of one mutant or tier, and replaces the stale ones.
 pub(crate) fn refresh(args: &Args, file: &str) -> Result<RunStatus, String> {
     let with_path = |error: std::io::Error| format!("{file}: {error}");
     let text = norn_go::text::read_file(file).map_err(with_path)?;
@@ -26,6 +26,7 @@ pub(crate) fn refresh(args: &Args, file: &str) -> Result<RunStatus, String> {
         if let Some(case) = parse_seed_line(line)?
             && let Some(mutant) = &case.mutant
             && args.mutant().is_none_or(|only| only == mutant)
+            && args.selects_tier_of(&case)
         {
             wanted.push((at, case));
         }
@@ -72,7 +73,8 @@ fn find(runner: &Runner, case: &Case, args: &Args) -> Result<Option<Case>, Strin
             }
 
             let budget = Budget::new(args.runs, args.time);
-            let mut search = Search::begin(&candidate, budget, |case: &Case| runner.run(case))?;
+            let mut search =
+                Search::begin(&candidate, budget, |case: &Case| runner.run_and_count(case))?;
             search.iter_mut().try_for_each(shrink)?;
             return Ok(search.map(|search| search.best));
         }

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use norn_harness::case_result::CaseResult;
 use norn_harness::causes;
+use norn_harness::failure::Failure;
 use norn_harness::panics;
 use norn_harness::recording::Recording;
-use norn_harness::recording::Setup;
 use norn_harness::report::{RunStatus, Stats};
 use norn_harness::small_runs::RecordedRun;
 use rustix::time::ClockId::ThreadCPUTime;
@@ -77,6 +77,15 @@ impl Runner {
         Ok(ran)
     }
 
+    /// Like [`Runner::run`], for shrinking. A small simulation of the cluster tier has its exact
+    /// number of events only if it runs alone, or if the whole seed is recorded.
+    pub(crate) fn run_and_count(&self, case: &Case) -> Result<CaseResult, String> {
+        let ran = self.run(case)?;
+
+        let is_in_seed = ran.stats.small_run.is_some() && case.less.small_run.is_none();
+        if is_in_seed && case.tier == Tier::Cluster { Ok(self.record(case)?.0) } else { Ok(ran) }
+    }
+
     /// Runs a case in another process, whatever its tier.
     pub(crate) fn run_in_subprocess(&self, case: &Case) -> Result<CaseResult, String> {
         self.launch(case, None)
@@ -124,33 +133,33 @@ pub fn run_core(case: &Case, keeps_records: bool) -> (CaseResult, Option<Recordi
 
     let mut ran = summarize(&report);
     if let Some(small_run) = &report.small_run {
-        ran = summarize_small_run(&report, small_run, ran);
+        ran = summarize_small_run(case.seed, small_run, report.failure.as_ref(), ran);
     }
     ran.stats.cpu_us = cpu_us(ThreadCPUTime) - started;
 
-    let recording = report.records.take().map(|records| {
-        let (setup, records) = match report.small_run {
-            Some(RecordedRun { name, nodes, records, .. }) => {
-                let options = format!("the small simulation of {name}");
-                (Setup { nodes, machines: nodes, options, ..Setup::default() }, records)
-            }
-            None => (report.options.setup(), records),
-        };
-        Recording::new(setup, report.trace_hash, report.failure.as_ref(), records)
+    let hash = report.trace_hash;
+    let failure = report.failure.as_ref();
+    let recording = report.records.take().map(|records| match report.small_run {
+        Some(small_run) => small_run.into_recording(hash, failure),
+        None => Recording::new(report.options.setup(), hash, failure, records),
     });
     (ran, recording)
 }
 
-/// Replaces what `ran` says about the cluster, which has not run.
-fn summarize_small_run(report: &Report, run: &RecordedRun, ran: CaseResult) -> CaseResult {
-    let seed = report.options.seed;
+/// Replaces what `ran` says about the cluster, which has passed or has not run.
+pub(super) fn summarize_small_run(
+    seed: u64,
+    run: &RecordedRun,
+    failure: Option<&Failure>,
+    ran: CaseResult,
+) -> CaseResult {
     let events = run.records.len() as u64;
 
     let mut text = format!(
         "seed {seed}: trace {:016x}, small simulation {} ({}), {events} events\n",
-        report.trace_hash, run.number, run.name
+        ran.stats.hash, run.number, run.name
     );
-    describe_failure(seed, report.failure.as_ref(), &mut text);
+    describe_failure(seed, failure, &mut text);
 
     let stats = Stats { events, drawn: run.steps as u64, small_run: Some(run.number), ..ran.stats };
     CaseResult { stats, text, ..ran }

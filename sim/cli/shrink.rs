@@ -1,6 +1,6 @@
 //! The order in which a failing run is reduced. Time and operations come first, because shorter
-//! runs are faster. Then come faults, rates, clients, watchers, keys and members, repeated while it
-//! helps. A small simulation has only steps.
+//! runs are faster. Then come faults, rates, clients, watchers, keys, calls and members, repeated
+//! while it helps. A small simulation has only steps.
 
 use norn_harness::case_result::CaseResult;
 use norn_harness::report::Stats;
@@ -9,12 +9,16 @@ use norn_harness::shrink::Search;
 use crate::run_plan::case::{Case, Tier};
 use crate::run_plan::options::Options;
 use crate::run_plan::reduction_syntax::RATES;
-use crate::run_plan::reductions::{CLUSTER, COMPONENTS, DISASTERS, KNOBS, OUTAGES, SCENARIOS};
+use crate::run_plan::reductions::{
+    ACCIDENTS, COMPONENTS, CONTROLLER, DISASTERS, EPISODES, KNOBS, OUTAGES, SCENARIOS,
+};
 
 /// Maximum number of passes. Removing one thing can make another unnecessary.
 const ROUNDS: usize = 4;
 /// Maximum number of operations for delta debugging. Longer runs are only truncated.
 const DELTA_OPS_MAX: u64 = 20_000;
+/// The same for generated calls. A case that lists its calls has none of the later ones.
+const DELTA_CALLS_MAX: u64 = 4_096;
 
 /// Runs a case.
 pub(crate) trait Run: Fn(&Case) -> Result<CaseResult, String> {}
@@ -56,27 +60,37 @@ pub(crate) fn describe_size(case: &Case, stats: &Stats) -> String {
 /// A case cannot be run.
 pub(crate) fn shrink(search: &mut Search<Case, impl Run>) -> Result<(), String> {
     if let Some(number) = search.stats.small_run {
-        search.attempt("other simulations", |case| case.less.small_run = Some(number))?;
-
-        return repeat(search, |search| {
-            search.shrink_list("steps", |case| &mut case.less.steps, search.stats.drawn as usize)
-        });
-    }
-
-    // The small simulations of the cluster tier have no parts that could be left out.
-    if search.best.less.off.contains(&CLUSTER) || turn_off(search, CLUSTER)? {
-        return Ok(());
+        return shrink_small_run(search, number);
     }
 
     let late_parts: &[&str] = match search.best.tier {
-        Tier::Core => &[COMPONENTS, OUTAGES],
-        Tier::Cluster => &[COMPONENTS, DISASTERS, SCENARIOS, OUTAGES],
+        Tier::Core => &[COMPONENTS, OUTAGES, EPISODES],
+        Tier::Cluster => {
+            &[COMPONENTS, CONTROLLER, ACCIDENTS, DISASTERS, SCENARIOS, OUTAGES, EPISODES]
+        }
     };
     for part in late_parts {
         turn_off(search, part)?;
     }
 
     repeat(search, shrink_cluster)
+}
+
+fn shrink_small_run(search: &mut Search<Case, impl Run>, number: usize) -> Result<(), String> {
+    search.attempt("other simulations", |case| case.less.small_run = Some(number))?;
+    let confirmed = search.best.clone();
+
+    // Alone, whole servers wake their tasks in another order. The run may then pass or be longer,
+    // and still fail without some of its steps.
+    search.best.less.small_run = Some(number);
+    repeat(search, |search| {
+        search.shrink_list("steps", |case| &mut case.less.steps, search.stats.drawn as usize)
+    })?;
+
+    if search.best.less.steps.is_none() {
+        search.best = confirmed;
+    }
+    Ok(())
 }
 
 fn repeat<R: Run>(
@@ -127,12 +141,27 @@ fn shrink_cluster(search: &mut Search<Case, impl Run>) -> Result<(), String> {
         )?;
     }
 
+    shrink_calls(search)?;
+
     // Members come last. With fewer of them, the whole run differs and may violate another
     // invariant.
     for nodes in (1..search.best.options().nodes).step_by(2) {
         if search.attempt("members", |case| case.less.nodes = Some(nodes))? {
             break;
         }
+    }
+    Ok(())
+}
+
+fn shrink_calls(search: &mut Search<Case, impl Run>) -> Result<(), String> {
+    // Each generated call is at least one event.
+    let count = search.stats.events.min(DELTA_CALLS_MAX) as usize;
+    let list_all = |case: &mut Case| case.less.calls = Some((0..count).collect());
+
+    // If the failure needs a call beyond the list, thousands of runs would pass in vain.
+    let is_listed = search.best.less.calls.is_some() || search.attempt("calls", list_all)?;
+    if is_listed {
+        search.shrink_list("calls", |case| &mut case.less.calls, count)?;
     }
     Ok(())
 }
@@ -166,11 +195,8 @@ mod tests {
         let has = |list: &Option<Vec<usize>>, at| list.as_ref().is_none_or(|l| l.contains(&at));
         let less = &case.less;
         let ops = less.ops.unwrap_or(500);
-        let breaks = has(&less.faults, 3)
-            && has(&less.faults, 17)
-            && has(&less.clients, 1)
-            && ops >= 10
-            && !less.off.contains(&CLUSTER);
+        let breaks =
+            has(&less.faults, 3) && has(&less.faults, 17) && has(&less.clients, 1) && ops >= 10;
         Ok(CaseResult {
             exit: if breaks { RunStatus::Safety } else { RunStatus::Pass },
             stats: Stats { ops: ops as u64, drawn: ops as u64, faults: 40, ..Stats::default() },
@@ -193,6 +219,36 @@ mod tests {
         assert_eq!(less.faults, Some(vec![3, 17]));
         assert_eq!(less.clients, Some(vec![1]));
         assert_eq!((less.ops, less.keys), (Some(10), Some(1)));
+        assert_eq!(search.best.options().nodes, 1);
+    }
+
+    #[test]
+    fn small_simulation_that_passes_alone_stays_in_its_seed() {
+        let run = |case: &Case| {
+            let mut ran = run(case)?;
+            ran.stats = Stats { small_run: Some(7), drawn: 4, ..Stats::default() };
+            ran.invariant = ran.invariant.filter(|_| case.less.small_run.is_none());
+            Ok(ran)
+        };
+
+        let mut search = Search::begin(&case(), Budget::new(100, None), run).unwrap().unwrap();
+        shrink(&mut search).unwrap();
+        assert_eq!(search.best, case());
+    }
+
+    #[test]
+    fn failure_that_needs_a_late_call_still_loses_its_members() {
+        let run = |case: &Case| {
+            let mut ran = run(case)?;
+            ran.stats.events = 100_000;
+            ran.invariant = ran.invariant.filter(|_| case.less.keeps_call(50_000));
+            Ok(ran)
+        };
+
+        let mut search = Search::begin(&case(), Budget::new(1000, None), run).unwrap().unwrap();
+        assert!(search.best.options().nodes > 1);
+
+        shrink(&mut search).unwrap();
         assert_eq!(search.best.options().nodes, 1);
     }
 

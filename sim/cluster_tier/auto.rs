@@ -24,14 +24,13 @@ use madsim::task::spawn_local;
 use madsim::time::sleep;
 use norn_harness::failure::{CheckResult, Failure};
 use norn_harness::rng::Rng;
-use norn_harness::trace::Trace;
+use norn_harness::small_runs::{SmallRuns, Steps};
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use norn_server::platform::runtime::simulated as world;
 
 use self::deployment::{Deployment, Write, deployment};
 use self::environment::SeededEnvironment;
-use super::standalone;
+use super::{standalone, traced};
 use crate::run_plan::options::Options;
 use crate::run_plan::reductions::{ACCIDENTS, CLUSTER, COMPONENTS, CONTROLLER};
 use crate::workload;
@@ -39,15 +38,14 @@ use crate::workload;
 /// One seed in so many has these worlds too. They cost less than its cluster, and no other part
 /// reaches the conditions of a bootstrap or a recovery.
 const SEED_INTERVAL: u64 = 2;
-/// Steps before a failure that its report shows.
-const REPORTED_STEPS: usize = 40;
+const NO_PANIC: &str = "A member never panics.";
 /// Typical pause between two writes, in microseconds.
 const WRITE_PAUSE_US: u64 = 60_000;
 
 /// With `--less off=cluster,components`, every seed has this world and nothing else.
-pub(super) fn is_part_of(options: &Options) -> bool {
+fn is_part_of(options: &Options) -> bool {
     let is_alone = [CLUSTER, COMPONENTS].iter().all(|part| options.less.off.contains(part));
-    is_alone || options.seed.is_multiple_of(SEED_INTERVAL)
+    is_alone || options.less.small_run.is_some() || options.seed.is_multiple_of(SEED_INTERVAL)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,33 +55,29 @@ enum World {
 }
 
 /// Runs the worlds of a seed. Call it outside of a simulation.
-pub(super) fn check(options: &Options, trace: &mut Trace) -> CheckResult {
-    if !options.less.off.contains(&CONTROLLER) {
-        check_world(options, trace, World::Controller, options.rng_for("auto"))?;
-    }
-    if !options.less.off.contains(&ACCIDENTS) {
-        check_world(options, trace, World::Accidents, options.rng_for("accidents"))?;
-    }
+pub(super) fn run_all(options: &Options, runs: &mut SmallRuns) {
+    let worlds = [
+        (World::Controller, CONTROLLER, options.rng_for("auto")),
+        (World::Accidents, ACCIDENTS, options.rng_for("accidents")),
+    ];
 
-    Ok(())
+    for (kind, part, rng) in worlds {
+        if !is_part_of(options) || !options.less.keeps_small_runs(part) {
+            runs.skip(1);
+            continue;
+        }
+
+        runs.run(part, NO_PANIC, |steps| {
+            standalone::run_world(options, || simulate(kind, rng.clone(), steps))
+                .map_err(|message| Failure::new(NO_PANIC, message))?
+        });
+    }
 }
 
-fn check_world(options: &Options, trace: &mut Trace, kind: World, rng: Rng) -> CheckResult {
-    let (steps, failure) = standalone::run_world(options, || simulate(kind, rng))
-        .map_err(|message| Failure::new("A member never panics.", message))?;
-    for step in &steps {
-        trace.fold_bytes(step.as_bytes());
-    }
-
-    let Some(Failure { invariant, detail, .. }) = failure else { return Ok(()) };
-    let last = steps[steps.len().saturating_sub(REPORTED_STEPS)..].join("\n");
-    Err(Failure::new(invariant, format!("{detail}\nafter:\n{last}")))
-}
-
-async fn simulate(kind: World, mut rng: Rng) -> (Vec<String>, Option<Failure>) {
-    let deployment = Deployment::begin(rng.fork(1));
+async fn simulate(kind: World, mut rng: Rng, steps: &Steps) -> CheckResult {
+    let deployment = Deployment::begin(rng.fork(1), steps.clone());
     let is_monitored = kind == World::Controller;
-    world::begin(Box::new(SeededEnvironment::new(Rc::clone(&deployment), &mut rng, is_monitored)));
+    traced::begin(SeededEnvironment::new(Rc::clone(&deployment), &mut rng, is_monitored), steps);
     spawn_local(Rc::clone(&deployment).supervise());
 
     let run = async {
@@ -104,7 +98,7 @@ async fn simulate(kind: World, mut rng: Rng) -> (Vec<String>, Option<Failure>) {
         () = run => {}
     }
 
-    (deployment.steps.take(), deployment.failure.take())
+    deployment.failure.take().map_or(Ok(()), Err)
 }
 
 async fn run_controller(deployment: &Rc<Deployment>, rng: &mut Rng) {

@@ -42,5 +42,6 @@ pub(crate) mod run;
 mod scenarios;
 pub(crate) mod standalone;
 pub(crate) mod state;
+pub(crate) mod traced;
 mod users;
 mod watchers;

@@ -7,7 +7,7 @@ use madsim::task::spawn_local;
 use norn_harness::failure::{CheckResult, Failure};
 use norn_harness::panics;
 use norn_harness::rng::Rng;
-use norn_harness::trace::Trace;
+use norn_harness::small_runs::{RecordedRun, SmallRuns};
 use norn_server::platform::runtime::simulated::{self as world, Clock};
 
 use super::environment::SeededEnvironment;
@@ -26,26 +26,24 @@ use crate::driver::rules::ArmedRules;
 use crate::driver::{every_call, idle, operator, outage, overlap};
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
-use crate::run_plan::reductions::CLUSTER;
 use crate::run_plan::rules;
 
 /// A quiet period at the end, to check that nothing else happens.
 const QUIET_US: u64 = 1_500_000;
 
 /// The component runs of a seed. They build on this tier's members, so its caller provides them.
-pub(crate) struct ComponentRuns {
-    pub(crate) in_runtime: fn(&Options, &mut Trace) -> CheckResult,
-    pub(crate) with_own_runtimes: fn(&Options, &mut Trace) -> CheckResult,
-}
+pub(crate) type ComponentRuns = fn(&Options, &mut SmallRuns);
 
 pub(crate) struct Report {
     pub state: Rc<State>,
     pub(crate) effort: SearchStats,
     pub(crate) simulated_us: u64,
+    /// The small simulation that has failed, or that was asked for.
+    pub(crate) small_run: Option<RecordedRun>,
 }
 
 /// Runs a seed, in a process that ran none before.
-pub(crate) fn run(options: Options, components: &ComponentRuns, keeps_records: bool) -> Report {
+pub(crate) fn run(options: Options, components: ComponentRuns, keeps_records: bool) -> Report {
     let seed = options.seed;
     // Create the runtime first: it seeds this thread's hash maps, which is impossible once one
     // exists.
@@ -53,16 +51,11 @@ pub(crate) fn run(options: Options, components: &ComponentRuns, keeps_records: b
     let _knobs = options.randomize_knobs();
     let state = State::begin(options, keeps_records);
 
-    let has_cluster = !state.options.less.off.contains(&CLUSTER);
+    let has_cluster = state.options.has_cluster();
     let outcome = panics::catch(|| {
         runtime.block_on(async {
             if has_cluster {
                 simulate(&state).await;
-            }
-            if state.options.has_components() {
-                check_unless_failed(&state, || {
-                    (components.in_runtime)(&state.options, &mut state.trace.borrow_mut())
-                });
             }
             State::now_us()
         })
@@ -70,19 +63,16 @@ pub(crate) fn run(options: Options, components: &ComponentRuns, keeps_records: b
     let mut simulated_us = 0;
     match outcome {
         Ok(end_us) => simulated_us = end_us,
-        Err(message) => state.fail(Failure::new("A member never panics.", message)),
+        Err(message) => {
+            state.fail(Failure::new("A member never panics.", message));
+            state.end_turn();
+        }
     }
 
     // Leftover tasks must not run, not even their destructors.
     std::mem::forget(runtime);
 
     // These checks do not need the cluster's runtime.
-    check_unless_failed(&state, || {
-        (components.with_own_runtimes)(&state.options, &mut state.trace.borrow_mut())
-    });
-    if auto::is_part_of(&state.options) {
-        check_unless_failed(&state, || auto::check(&state.options, &mut state.trace.borrow_mut()));
-    }
     if has_cluster {
         check_unless_failed(&state, || recordings::check(&state));
     }
@@ -90,7 +80,33 @@ pub(crate) fn run(options: Options, components: &ComponentRuns, keeps_records: b
 
     let mut effort = SearchStats::default();
     check_unless_failed(&state, || check_history(&state, &mut effort));
-    Report { state, effort, simulated_us }
+
+    let small_run = run_small_simulations(&state, components);
+    Report { state, effort, simulated_us, small_run }
+}
+
+/// Runs the small simulations, unless the cluster has failed. Each has a runtime of its own.
+fn run_small_simulations(state: &State, components: ComponentRuns) -> Option<RecordedRun> {
+    if state.has_failed() {
+        return None;
+    }
+
+    let less = &state.options.less;
+    let mut runs = SmallRuns::new(less.small_run, less.steps.as_deref());
+
+    // tokio seeds each thread from a counter of the process, and that decides in which order tasks
+    // wake. So only another process repeats a world of whole servers exactly.
+    if state.trace.borrow().records.is_some() {
+        runs.record_all();
+    }
+
+    components(&state.options, &mut runs);
+    auto::run_all(&state.options, &mut runs);
+    state.trace.borrow_mut().fold(runs.hash);
+
+    let mut recorded = runs.finish()?;
+    state.failure.replace(recorded.failure.take());
+    Some(recorded)
 }
 
 /// Runs a check and records its failure. After the first failure of a run, no check is run.

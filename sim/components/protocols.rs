@@ -35,19 +35,22 @@ mod grpc_messages;
 mod http2;
 mod json;
 
-use norn_harness::failure::Failure;
+use norn_harness::failure::{CheckResult, Failure};
 use norn_harness::rng::Rng;
-use norn_harness::trace::Trace;
+use norn_harness::small_runs::{SmallRuns, Steps};
+
+use crate::cluster_tier::standalone;
+use crate::run_plan::options::Options;
 
 /// The error describes how the component differs from its model.
 pub(crate) type Check<T = ()> = Result<T, String>;
 
-/// Runs one episode, which is a generated exchange with one component. It appends a line for each
-/// of its steps.
-type Episode = fn(Rng, &mut Vec<String>) -> Check;
+/// Runs one episode, which is a generated exchange with one component.
+type Episode = fn(Rng, &Steps) -> Check;
 
 /// A component under test.
 struct Component {
+    name: &'static str,
     /// The invariant that a failed episode is reported under.
     invariant: &'static str,
     episode: Episode,
@@ -56,60 +59,66 @@ struct Component {
 
 const COMPONENTS: [Component; 4] = [
     Component {
+        name: "HTTP/2",
         invariant: "An HTTP/2 connection follows the protocol.",
         episode: http2::run,
         episodes_per_seed: 48,
     },
     Component {
+        name: "gRPC messages",
         invariant: "gRPC messages and headers are decoded as they were sent.",
         episode: grpc_messages::run,
         episodes_per_seed: 12,
     },
     Component {
+        name: "JSON",
         invariant: "The gateway reads JSON by protobuf's mapping.",
         episode: json::run,
         episodes_per_seed: 24,
     },
     Component {
+        name: "norn-client",
         invariant: "norn-client reacts to a member as documented.",
         episode: client::run,
         episodes_per_seed: 40,
     },
 ];
 
-/// How many of the steps before a failure its report shows.
-const REPORTED_STEPS: usize = 20;
-
 /// Runs the episodes of a seed. They do not depend on its cluster.
-pub(crate) fn check(seed: u64, trace: &mut Trace) -> Result<(), Failure> {
-    let mut rng = Rng::new(seed);
-    for Component { invariant, episode, episodes_per_seed } in COMPONENTS {
-        for number in 0..episodes_per_seed {
-            run_episode(invariant, number, trace, |steps| episode(rng.fork(number), steps))?;
-        }
+pub(crate) fn run_all(options: &Options, runs: &mut SmallRuns) {
+    if !options.has_components() {
+        let counts = COMPONENTS.map(|component| component.episodes_per_seed as usize);
+        return runs.skip(counts.iter().sum());
     }
-    Ok(())
+
+    // In a world, the seed also decides the order of hash maps.
+    let ended = standalone::run_world(options, || async { run_episodes(options.seed, runs) });
+    ended.expect("each episode catches its own panics");
 }
 
-/// Runs an episode, and folds its steps into the trace, so that the determinism check covers them.
-pub(crate) fn run_episode(
-    invariant: &'static str,
-    number: u64,
-    trace: &mut Trace,
-    episode: impl FnOnce(&mut Vec<String>) -> Check,
-) -> Result<(), Failure> {
-    let mut steps = Vec::new();
-    if let Err(problem) = episode(&mut steps) {
-        let first_reported = steps.len().saturating_sub(REPORTED_STEPS);
-        let last_steps = steps[first_reported..].join("\n");
-        let details = format!("{problem}\nin episode {number}, after:\n{last_steps}");
-        return Err(Failure::new(invariant, details));
-    }
+fn run_episodes(seed: u64, runs: &mut SmallRuns) {
+    let mut rng = Rng::new(seed);
 
-    for step in &steps {
-        trace.fold_bytes(step.as_bytes());
+    for Component { name, invariant, episode, episodes_per_seed } in COMPONENTS {
+        for number in 0..episodes_per_seed {
+            let rng = rng.fork(number);
+
+            runs.run(name, invariant, |steps| {
+                episode(rng.clone(), steps).map_err(|problem| Failure::new(invariant, problem))
+            });
+        }
     }
-    Ok(())
+}
+
+/// Runs an episode of whole servers in a world of its own. Call it outside of a simulation.
+pub(crate) fn run_episode<F: Future<Output = Check>>(
+    options: &Options,
+    invariant: &'static str,
+    episode: impl FnOnce() -> F + Send,
+) -> CheckResult {
+    let result = standalone::run_world(options, episode).flatten();
+
+    result.map_err(|problem| Failure::new(invariant, problem))
 }
 
 /// Draws a size in `0..=limit`. It is often at a boundary, where off-by-one errors show.

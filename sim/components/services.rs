@@ -7,14 +7,12 @@ mod proxy;
 use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::time::{sleep, timeout};
-use norn_harness::failure::CheckResult;
 use norn_harness::rng::Rng;
-use norn_harness::trace::Trace;
+use norn_harness::small_runs::{SmallRuns, Steps};
 use norn_node::Method;
 use norn_server::log::Log;
 use norn_server::platform::runtime::net::address;
@@ -26,6 +24,7 @@ use tokio::sync::Notify;
 use crate::cluster_tier::channel::{CLIENT_PORT, CallError, Channel, Rpc};
 use crate::cluster_tier::standalone::{self, Observations, SeededEnvironment};
 use crate::cluster_tier::state::add_exact_machine;
+use crate::cluster_tier::traced;
 use crate::components::protocols::{Check, run_episode};
 use crate::run_plan::options::Options;
 
@@ -40,10 +39,10 @@ const SETTLING_TIME: Duration = Duration::from_millis(700);
 const TURN_US: u64 = 1_000;
 const EPISODE_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// A seed runs one of these.
-const SERVICES: [(&str, Service); 2] = [
-    ("Every waiter eventually acquires the lock.", Service::Locks),
-    ("A proxy responds like its member, within its namespace.", Service::Proxy),
+/// A seed runs one of these. Each has a name and an invariant.
+const SERVICES: [(&str, &str, Service); 2] = [
+    ("locks", "Every waiter eventually acquires the lock.", Service::Locks),
+    ("the proxy", "A proxy responds like its member, within its namespace.", Service::Proxy),
 ];
 
 #[derive(Clone, Copy)]
@@ -55,7 +54,7 @@ enum Service {
 /// What an episode's client has.
 struct Setup {
     rng: Rng,
-    steps: Arc<Mutex<Vec<String>>>,
+    steps: Steps,
     /// The proxy's `--namespace`, which may be empty.
     namespace: &'static str,
     /// The proxy's endpoints.
@@ -66,7 +65,12 @@ struct Setup {
 
 impl Setup {
     fn note(&self, step: String) {
-        self.steps.lock().expect("a panic ends the run").push(step);
+        self.steps.note(step);
+    }
+
+    /// Whether the next step takes place, or shrinking has left it out.
+    fn keeps_next_step(&mut self) -> bool {
+        self.steps.keeps_next(self.rng.state())
     }
 
     /// The member's name for a key of the proxy.
@@ -76,21 +80,22 @@ impl Setup {
 }
 
 /// Runs the episode of a seed, in a world of its own. Call it outside of a simulation.
-pub(crate) fn check(options: &Options, trace: &mut Trace) -> CheckResult {
-    let mut rng = options.rng_for("service");
-    let noted = Arc::default();
-    let (invariant, service) = *rng.pick(&SERVICES);
+pub(crate) fn run(options: &Options, runs: &mut SmallRuns) {
+    if !options.has_components() {
+        return runs.skip(1);
+    }
 
-    run_episode(invariant, 0, trace, |steps| {
-        let result = standalone::run_world(options, || simulate(service, rng, Arc::clone(&noted)));
-        steps.append(&mut noted.lock().expect("no panic while it is locked"));
-        result?
-    })
+    let mut rng = options.rng_for("service");
+    let (name, invariant, service) = *rng.pick(&SERVICES);
+
+    runs.run(name, invariant, |steps| {
+        run_episode(options, invariant, || simulate(service, rng.clone(), steps.clone()))
+    });
 }
 
-async fn simulate(service: Service, mut rng: Rng, steps: Arc<Mutex<Vec<String>>>) -> Check {
+async fn simulate(service: Service, mut rng: Rng, steps: Steps) -> Check {
     let observations = Rc::<RefCell<Observations>>::default();
-    world::begin(Box::new(SeededEnvironment::new(rng.fork(1), Rc::clone(&observations))));
+    traced::begin(SeededEnvironment::new(rng.fork(1), Rc::clone(&observations)), &steps);
     madsim::task::spawn_local(delay_turns(Rc::clone(&observations.borrow().turned), rng.fork(2)));
 
     for _ in 0..=CLIENT {
@@ -100,11 +105,13 @@ async fn simulate(service: Service, mut rng: Rng, steps: Arc<Mutex<Vec<String>>>
     let has_several = matches!(service, Service::Proxy) && rng.chance_permille(500);
     let members = MEMBER..if has_several { TWIN } else { MEMBER + 1 };
     for member in members.clone() {
+        steps.start(member);
         standalone::start_member(member, members.clone());
     }
     let namespace = *rng.pick(&["", "tenant/"]);
     let (sender, result) = tokio::sync::oneshot::channel();
     if let Service::Proxy = service {
+        steps.start(TWIN);
         standalone::start_member(TWIN, TWIN..TWIN + 1);
     }
 

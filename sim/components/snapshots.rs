@@ -17,9 +17,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use madsim::task::spawn_local;
 use madsim::time::{sleep, timeout};
-use norn_harness::failure::CheckResult;
 use norn_harness::rng::Rng;
-use norn_harness::trace::Trace;
+use norn_harness::small_runs::{SmallRuns, Steps};
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
@@ -30,7 +29,7 @@ use self::environment::{Observations, SlowLinks};
 use crate::cluster_tier::channel::{Channel, Rpc};
 use crate::cluster_tier::standalone::DISK_US;
 use crate::cluster_tier::state::add_exact_machine;
-use crate::cluster_tier::{members, standalone};
+use crate::cluster_tier::{members, standalone, traced};
 use crate::components::protocols::{Check, run_episode};
 use crate::machine::damage;
 use crate::run_plan::options::Options;
@@ -49,27 +48,28 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// A member may wait two minutes for a transfer to resume, and one for a source of its repair.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// It is a component, but so short that the seeds with an overlap have it too.
-pub(crate) fn is_part_of(options: &Options) -> bool {
-    [COMPONENTS, SNAPSHOTS].iter().all(|part| !options.less.off.contains(part))
-}
-
 /// Runs the episode of a seed, in a world of its own. Call it outside of a simulation.
-pub(crate) fn check(options: &Options, trace: &mut Trace) -> CheckResult {
+pub(crate) fn run(options: &Options, runs: &mut SmallRuns) {
+    // It is a component, but so short that the seeds with an overlap have it too.
+    if !options.less.keeps_small_runs(COMPONENTS) || !options.less.keeps_small_runs(SNAPSHOTS) {
+        return runs.skip(1);
+    }
+
     let mut rng = options.rng_for("snapshots");
     let tiny_knobs = if options.less.off.contains(&KNOBS) { 0 } else { TINY_KNOBS };
+    let knob_seed = rng.next();
 
-    run_episode(INVARIANT, 0, trace, |steps| {
-        standalone::run_world(options, || async {
-            let _knobs = norn_knobs::randomize(rng.next(), tiny_knobs);
-            Episode::begin(rng, steps).run().await
-        })?
-    })
+    runs.run("snapshots", INVARIANT, |steps| {
+        run_episode(options, INVARIANT, || async {
+            let _knobs = norn_knobs::randomize(knob_seed, tiny_knobs);
+            Episode::begin(rng.clone(), steps).run().await
+        })
+    });
 }
 
 struct Episode<'a> {
     rng: Rng,
-    steps: &'a mut Vec<String>,
+    steps: &'a Steps,
     observations: Rc<RefCell<Observations>>,
     /// The machines whose process has exited, until they are restarted.
     exited: Arc<Mutex<Vec<Host>>>,
@@ -82,20 +82,20 @@ struct Episode<'a> {
 }
 
 impl<'a> Episode<'a> {
-    fn begin(mut rng: Rng, steps: &'a mut Vec<String>) -> Episode<'a> {
+    fn begin(mut rng: Rng, steps: &'a Steps) -> Episode<'a> {
         let observations = Rc::<RefCell<Observations>>::default();
         let exited = Arc::default();
         let environment =
             SlowLinks::new(rng.fork(1), Rc::clone(&observations), Arc::clone(&exited));
-        world::begin(Box::new(environment));
+        traced::begin(environment, steps);
 
         for _ in 0..MEMBERS {
             add_exact_machine();
         }
         for host in 0..MEMBERS {
-            start_member(host, &exited);
+            start_member(host, &exited, steps);
         }
-        spawn_local(supervise(Arc::clone(&exited)));
+        spawn_local(supervise(Arc::clone(&exited), steps.clone()));
 
         Episode {
             rng,
@@ -115,6 +115,10 @@ impl<'a> Episode<'a> {
         self.need_snapshot().await;
 
         for _ in 0..self.rng.between(1, FAULTS_MAX) {
+            if !self.steps.keeps_next(self.rng.state()) {
+                continue;
+            }
+
             if self.rng.chance_permille(300) {
                 self.wait_for_installation().await;
             } else {
@@ -129,13 +133,12 @@ impl<'a> Episode<'a> {
         check_leftover_files().await?;
 
         // What the receiver has installed must be durable.
-        self.kill(self.receiver);
-        self.start(self.receiver);
-        self.check_members().await
-    }
-
-    fn note(&mut self, step: String) {
-        self.steps.push(format!("{:.3?}: {step}", world::now()));
+        if self.steps.keeps_next(self.rng.state()) {
+            self.kill(self.receiver);
+            self.start(self.receiver);
+            self.check_members().await?;
+        }
+        Ok(())
     }
 
     /// The member that has led last.
@@ -147,18 +150,19 @@ impl<'a> Episode<'a> {
         let kind = *self.rng.pick(&[CrashKind::Process, CrashKind::Power]);
 
         self.exited.lock().expect("no panic while it is locked").retain(|other| *other != host);
-        world::kill(host, kind, self.rng.next());
+        traced::kill(host, kind, self.rng.next(), self.steps);
     }
 
     fn start(&self, host: Host) {
-        start_member(host, &self.exited);
+        start_member(host, &self.exited, self.steps);
     }
 
     /// Restarts the receiver without the last writes, or without its store.
     async fn need_snapshot(&mut self) {
         let loses_store = self.rng.chance_permille(300);
         let receiver = self.receiver;
-        self.note(format!("n{receiver} needs a snapshot; it loses its store: {loses_store}"));
+        let step = if loses_store { "lose the store" } else { "miss the next writes" };
+        self.steps.record_action(step, Some(receiver));
 
         if loses_store {
             self.write_keys(30).await;
@@ -231,7 +235,7 @@ impl<'a> Episode<'a> {
                 }
                 if world::now() > deadline {
                     let warnings = self.observations.borrow().last_warnings();
-                    return Err(format!("n{host} does not serve:\n{warnings}"));
+                    return Err(format!("n{} does not serve:\n{warnings}", host + 1));
                 }
                 sleep(POLL_INTERVAL * 3).await;
             };
@@ -241,7 +245,7 @@ impl<'a> Episode<'a> {
             let is_wrong = |(key, value): &(&Bytes, &Bytes)| stored.get(*key) != Some(value);
 
             if let Some((key, _)) = self.acknowledged.iter().find(is_wrong) {
-                return Err(format!("n{host} has {:?} for {key:?}", stored.get(key)));
+                return Err(format!("n{} has {:?} for {key:?}", host + 1, stored.get(key)));
             }
         }
         Ok(())
@@ -262,7 +266,7 @@ async fn check_leftover_files() -> Check {
 
         while let Some(file) = all_files().into_iter().find(is_of_transfer) {
             if world::now() > deadline {
-                return Err(format!("n{host} keeps {file}"));
+                return Err(format!("n{} keeps {file}", host + 1));
             }
             sleep(POLL_INTERVAL * 5).await;
         }
@@ -271,11 +275,12 @@ async fn check_leftover_files() -> Check {
 }
 
 /// Starts a member that retains few entries.
-fn start_member(host: Host, exited: &Arc<Mutex<Vec<Host>>>) {
+fn start_member(host: Host, exited: &Arc<Mutex<Vec<Host>>>, steps: &Steps) {
     let mut flags = standalone::flags(host, 0..MEMBERS);
     flags.extend(["--snapshot-count=5", "--snapshot-catchup-entries=2"].map(String::from));
 
     let exited = Arc::clone(exited);
+    steps.start(host);
     world::start(host, &format!("n{host}"), move || async move {
         members::run_nornd(flags).await.expect("the flags are valid");
         exited.lock().expect("no panic while it is locked").push(host);
@@ -283,14 +288,14 @@ fn start_member(host: Host, exited: &Arc<Mutex<Vec<Host>>>) {
 }
 
 /// Restarts the members that exit, as one may on a full disk or without a source for its repair.
-async fn supervise(exited: Arc<Mutex<Vec<Host>>>) {
+async fn supervise(exited: Arc<Mutex<Vec<Host>>>, steps: Steps) {
     loop {
         sleep(POLL_INTERVAL * 5).await;
 
         let hosts = std::mem::take(&mut *exited.lock().expect("no panic while it is locked"));
         for host in hosts {
-            world::kill(host, CrashKind::Process, 0);
-            start_member(host, &exited);
+            traced::kill(host, CrashKind::Process, 0, &steps);
+            start_member(host, &exited, &steps);
         }
     }
 }

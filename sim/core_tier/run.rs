@@ -79,13 +79,9 @@ fn run_small_simulations(world: &mut World) -> Option<RecordedRun> {
     components::raft::run_all(*seed, &mut runs);
     components::revision_log::run_all(*seed, &mut runs);
     components::node::run_all(*seed, !less.off.contains(&KNOBS), &mut runs);
-    assert!(
-        less.small_run.is_none() || runs.recorded.is_some(),
-        "no small simulation has this number"
-    );
-
     world.trace.fold(runs.hash);
-    let mut recorded = runs.recorded?;
+
+    let mut recorded = runs.finish()?;
     world.failure = recorded.failure.take();
     Some(recorded)
 }

@@ -73,6 +73,8 @@ pub(crate) struct CallGenerator {
     rng: Rng,
     abilities: Abilities,
     drawn: u64,
+    /// The attempts to draw a call of the fault phase, by which `--less calls=` numbers them.
+    attempts: usize,
     /// Whether the next call is sent while the one before is still in flight.
     is_burst: bool,
     /// The last call, if it needs no log entry. A burst may repeat it, because members batch those.
@@ -93,6 +95,7 @@ impl CallGenerator {
             rng: options.rng_for("calls"),
             abilities,
             drawn: 0,
+            attempts: 0,
             is_burst: false,
             repeatable: None,
             tokens: BTreeMap::new(),
@@ -137,13 +140,17 @@ impl CallGenerator {
         self.rng.heavy_tailed(typical_us.min(CALL_INTERVAL_US))
     }
 
-    /// Draws a call of the fault phase, to one of the members that run.
+    /// Draws a call of the fault phase, to one of the members that run. A reduced run also draws
+    /// the calls that it leaves out, so that the later ones stay as they are.
     pub(crate) fn draw(
         &mut self,
         options: &Options,
         model: &Model,
         members: &[MemberView],
     ) -> Option<Call> {
+        let is_kept = options.less.keeps_call(self.attempts);
+        self.attempts += 1;
+
         let running: Vec<_> = members.iter().filter(|member| member.status.is_some()).collect();
         let mut target = **running.get(self.rng.below(running.len().max(1) as u64) as usize)?;
 
@@ -159,7 +166,7 @@ impl CallGenerator {
         let call = Call { caller, cancel_after_us, ..self.call_of_root(target, request) };
         let is_unlogged = consistency(&call.request) != Consistency::Logged;
         self.repeatable = is_unlogged.then(|| call.clone());
-        Some(call)
+        is_kept.then_some(call)
     }
 
     /// Decides whether the last read is sent again: with a variation, or unchanged in a burst.

@@ -16,6 +16,8 @@ const MESSAGES_MAX: usize = 8;
 const CHANGES_MAX: usize = 5;
 const FAULTS_MAX: usize = 5;
 const STEPS_MAX: usize = 8;
+/// Without a chain of messages, the steps are all that explains a failure.
+const STEPS_ALONE_MAX: usize = 20;
 
 /// The positions of the events that have led to the failure, in order. Empty if the run has passed.
 pub fn find(recording: &Recording) -> BTreeSet<usize> {
@@ -38,10 +40,12 @@ pub fn find(recording: &Recording) -> BTreeSet<usize> {
     let senders = messages.iter().filter_map(|at| sender(&records[*at]));
     let involved: BTreeSet<usize> = senders.chain(member).collect();
 
+    let steps_max = if messages.is_empty() { STEPS_ALONE_MAX } else { STEPS_MAX };
+
     let mut causes: BTreeSet<usize> = calls.into_iter().chain(messages).chain(violation).collect();
     causes.extend(last_changes(before, &involved));
     causes.extend(last_matching(before, FAULTS_MAX, is_fault));
-    causes.extend(last_matching(before, STEPS_MAX, |what| what == EventKind::Step));
+    causes.extend(last_matching(before, steps_max, |what| what == EventKind::Step));
     causes
 }
 

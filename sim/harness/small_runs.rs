@@ -3,18 +3,18 @@
 //! They are numbered, so that a case can name one of them, and the steps of it that are kept. A run
 //! records its events only when it is repeated for a report, so a passing seed is no slower.
 
-use std::cell::RefCell;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use norn_raft::Message;
 
 use crate::failure::{CheckResult, Failure};
 use crate::panics;
 use crate::record::{EventKind, NodeStatus, TraceRecord, describe_message, details_of};
+use crate::recording::{Recording, Setup};
 use crate::rng::mix;
 use crate::trace::Trace;
 
-/// The time between two events in the trace. Most small simulations have no time of their own.
+/// The time between two events in the trace of a simulation that has no clock.
 const EVENT_US: u64 = 100;
 
 /// The small simulations of one seed.
@@ -23,6 +23,7 @@ pub struct SmallRuns<'a> {
     only: Option<usize>,
     kept_steps: Option<&'a [usize]>,
     count: usize,
+    records_all: bool,
     pub hash: u64,
     /// The run that has failed, or that was asked for.
     pub recorded: Option<RecordedRun>,
@@ -38,13 +39,35 @@ pub struct RecordedRun {
     pub failure: Option<Failure>,
 }
 
+impl RecordedRun {
+    /// `hash` and `failure` are those of the seed's whole run.
+    pub fn into_recording(self, hash: u64, failure: Option<&Failure>) -> Recording {
+        let RecordedRun { name, nodes, records, .. } = self;
+        let options = format!("the small simulation of {name}");
+        let setup = Setup { nodes, machines: nodes, options, ..Setup::default() };
+
+        Recording::new(setup, hash, failure, records)
+    }
+}
+
 impl<'a> SmallRuns<'a> {
     pub fn new(only: Option<usize>, kept_steps: Option<&'a [usize]>) -> SmallRuns<'a> {
-        SmallRuns { only, kept_steps, count: 0, hash: 0, recorded: None }
+        SmallRuns { only, kept_steps, count: 0, records_all: false, hash: 0, recorded: None }
+    }
+
+    /// Records every simulation as it runs. This is slower, but gives the events of a failure also
+    /// if a second run in the same process would differ.
+    pub fn record_all(&mut self) {
+        self.records_all = true;
+    }
+
+    /// Leaves out the next simulations, so that the later ones keep their numbers.
+    pub fn skip(&mut self, count: usize) {
+        self.count += count;
     }
 
     /// Runs the next simulation, unless an earlier one has failed. A panic violates `invariant`.
-    /// `simulate` may be called again, and must then do the same.
+    /// `simulate` may be called again, and should then do the same.
     pub fn run(
         &mut self,
         name: &'static str,
@@ -58,28 +81,43 @@ impl<'a> SmallRuns<'a> {
         }
 
         let run = |log: Log| {
-            let steps = Steps(Rc::new(RefCell::new(log)));
+            let steps = Steps(Arc::new(Mutex::new(log)));
             let result = panics::catch(|| simulate(&steps));
             let result = result.unwrap_or_else(|message| Err(Failure::new(invariant, message)));
 
-            (steps.0.take(), result.err())
+            let log = std::mem::take(&mut *steps.log());
+            (log, result.err())
         };
 
-        let (whole, failure) = run(Log::default());
-        if failure.is_none() && self.only.is_none() {
-            self.hash = mix(self.hash ^ whole.hash);
+        let is_reduced = self.kept_steps.is_some();
+        let is_recorded = !is_reduced && (self.records_all || self.only.is_some());
+        let trace = is_recorded.then(|| Trace::new(true));
+        let (whole, whole_failure) = run(Log { trace, ..Log::default() });
+        let whole_hash = whole.hash;
+
+        if whole_failure.is_none() && self.only.is_none() {
+            self.hash = mix(self.hash ^ whole_hash);
             return;
         }
 
-        let (log, failure) = run(Log {
-            trace: Some(Trace::new(true)),
-            kept: self.kept_steps.map(<[usize]>::to_vec),
-            rng_states: whole.rng_states,
-            ..Log::default()
-        });
-        self.hash = mix(self.hash ^ log.hash);
+        let (mut log, failure) = if is_recorded {
+            (whole, None)
+        } else {
+            run(Log {
+                trace: Some(Trace::new(true)),
+                kept: self.kept_steps.map(<[usize]>::to_vec),
+                rng_states: whole.rng_states,
+                ..Log::default()
+            })
+        };
+        self.hash = mix(self.hash ^ if is_reduced { log.hash } else { whole_hash });
 
-        let mut trace = log.trace.expect("this run was recorded");
+        // The first verdict counts, even if the simulation has not repeated itself exactly.
+        let invariant_of = |failure: &Option<Failure>| failure.as_ref().map(|it| it.invariant);
+        let is_valid = is_reduced || invariant_of(&failure) == invariant_of(&whole_failure);
+        let failure = if is_valid { failure } else { whole_failure };
+
+        let mut trace = log.trace.take().expect("this run was recorded");
         if failure.is_some() {
             trace.record_violation(log.now_us + EVENT_US);
         }
@@ -88,6 +126,20 @@ impl<'a> SmallRuns<'a> {
         let steps = log.step_count;
         self.recorded =
             Some(RecordedRun { number, name, nodes: log.nodes, steps, records, failure });
+    }
+
+    /// Returns the run that has failed, or that was asked for.
+    ///
+    /// # Panics
+    /// No simulation has the number that was asked for.
+    pub fn finish(self) -> Option<RecordedRun> {
+        assert!(
+            self.only.is_none_or(|only| only < self.count),
+            "the small simulations have the numbers 0 to {}",
+            self.count.saturating_sub(1)
+        );
+
+        self.recorded
     }
 }
 
@@ -100,6 +152,8 @@ struct Log {
     kept: Option<Vec<usize>>,
     trace: Option<Trace>,
     now_us: u64,
+    clock: Option<fn() -> u64>,
+    has_ended: bool,
     nodes: usize,
     /// The messages that were sent. The position of each is its ID.
     sent: Vec<Message>,
@@ -107,22 +161,39 @@ struct Log {
 
 impl Log {
     fn record(&mut self, event: EventKind, detail: impl FnOnce() -> String) {
-        if let Some(trace) = &mut self.trace {
-            self.now_us += EVENT_US;
-            trace.record_with_detail(self.now_us, event, detail);
-        }
+        let Some(trace) = self.trace.as_mut().filter(|_| !self.has_ended) else { return };
+
+        // The clock reads 0 once its simulation has ended.
+        self.now_us = self.clock.map_or(self.now_us + EVENT_US, |clock| clock().max(self.now_us));
+        trace.record_with_detail(self.now_us, event, detail);
     }
 }
 
-/// What a small simulation does. Clones refer to the same run. Members are numbered from 0.
+/// What a small simulation does. Clones refer to the same run, also on another thread. Members are
+/// numbered from 0.
 #[derive(Clone)]
-pub struct Steps(Rc<RefCell<Log>>);
+pub struct Steps(Arc<Mutex<Log>>);
 
 impl Steps {
+    /// A panic is a result of the run, whose events are still needed.
+    fn log(&self) -> MutexGuard<'_, Log> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Gives the events the time of the simulation's own clock, in microseconds.
+    pub fn use_clock(&self, clock: fn() -> u64) {
+        self.log().clock = Some(clock);
+    }
+
+    /// Ends the trace, in a simulation that cannot stop at the moment of its failure.
+    pub fn end(&self) {
+        self.log().has_ended = true;
+    }
+
     /// Begins a step that shrinking may leave out. Returns whether it takes place. `rng_state` is
     /// then set to that of the whole run, so that the step draws what it drew there.
     pub fn keeps_next(&self, rng_state: &mut u64) -> bool {
-        let log = &mut *self.0.borrow_mut();
+        let log = &mut *self.log();
         let number = log.step_count;
         log.step_count += 1;
 
@@ -137,7 +208,7 @@ impl Steps {
     /// Records an action or an observation, with a number such as a revision.
     pub fn record(&self, name: &str, detail: u64) {
         self.fold(mix(name.len() as u64) ^ detail);
-        self.0.borrow_mut().record(EventKind::Step, || format!("{name} {detail}"));
+        self.log().record(EventKind::Step, || format!("{name} {detail}"));
     }
 
     /// Records an action of one member, or of none.
@@ -145,31 +216,49 @@ impl Steps {
         self.fold(mix(name.len() as u64) ^ node.map_or(u64::MAX, |node| node as u64));
 
         let text = || node.map_or(name.to_owned(), |node| format!("{name} (n{})", node + 1));
-        self.0.borrow_mut().record(EventKind::Step, text);
+        self.log().record(EventKind::Step, text);
+    }
+
+    /// Records an action or an observation that needs a sentence.
+    pub fn note(&self, text: String) {
+        let now_us = self.log().clock.map_or(0, |clock| clock());
+        let fold_byte = |sum: u64, byte| sum.wrapping_mul(131).wrapping_add(u64::from(byte));
+        self.fold(text.bytes().fold(now_us, fold_byte));
+
+        self.log().record(EventKind::Step, || text);
     }
 
     /// Adds to the hash by which two runs of a seed are compared.
     pub fn fold(&self, word: u64) {
-        let log = &mut *self.0.borrow_mut();
+        let log = &mut *self.log();
         log.hash = mix(log.hash ^ word);
     }
 
     pub fn is_recorded(&self) -> bool {
-        self.0.borrow().trace.is_some()
+        self.log().trace.is_some()
     }
 
     pub fn start(&self, node: usize) {
-        let log = &mut *self.0.borrow_mut();
+        let log = &mut *self.log();
         log.nodes = log.nodes.max(node + 1);
         log.record(EventKind::Start { node, life: 0 }, String::new);
     }
 
     pub fn crash(&self, node: usize) {
-        self.0.borrow_mut().record(EventKind::Crash { node, power: true }, String::new);
+        self.log().record(EventKind::Crash { node, power: true }, String::new);
+    }
+
+    /// Records the end of a member's process, on a machine that keeps its power.
+    pub fn kill(&self, node: usize) {
+        self.log().record(EventKind::Crash { node, power: false }, String::new);
+    }
+
+    pub fn log_line(&self, node: usize, line: &str) {
+        self.log().record(EventKind::Log { node }, || line.trim_end().to_owned());
     }
 
     pub fn send(&self, from: usize, to: usize, message: &Message) {
-        let log = &mut *self.0.borrow_mut();
+        let log = &mut *self.log();
         let Some(trace) = &mut log.trace else { return };
         trace.add_outputs([describe_message(message)].into_iter());
 
@@ -179,7 +268,7 @@ impl Steps {
     }
 
     pub fn arrive(&self, to: usize, message: &Message) {
-        let log = &mut *self.0.borrow_mut();
+        let log = &mut *self.log();
 
         if let Some(id) = log.sent.iter().rposition(|sent| sent == message) {
             log.record(EventKind::Arrive { id: id as u64, to }, String::new);
@@ -188,17 +277,20 @@ impl Steps {
 
     /// Until [`Steps::end_turn`], a failure is attributed to this member and these inputs.
     pub fn begin_turn(&self, node: usize, inputs: impl Iterator<Item = String>) {
-        if let Some(trace) = &mut self.0.borrow_mut().trace {
+        if let Some(trace) = &mut self.log().trace {
             trace.begin_turn(node, inputs);
         }
     }
 
     /// `status` is that of the member after its turn.
     pub fn end_turn(&self, node: usize, status: impl FnOnce() -> NodeStatus) {
-        let log = &mut *self.0.borrow_mut();
+        let log = &mut *self.log();
 
-        if let Some(trace) = &mut log.trace {
-            trace.end_turn();
+        let Some(trace) = &mut log.trace else { return };
+        trace.end_turn();
+
+        if !log.has_ended {
+            log.now_us = log.clock.map_or(log.now_us, |clock| clock());
             trace.record_status(log.now_us, node, status());
         }
     }
@@ -240,5 +332,51 @@ mod tests {
         assert_eq!(draws, [&whole.records[3].more, &whole.records[7].more]);
 
         assert!(run(Some(0), None).failure.is_none());
+    }
+
+    #[test]
+    fn failure_that_does_not_repeat_is_reported() {
+        let has_run = std::cell::Cell::new(false);
+        let mut runs = SmallRuns::new(None, None);
+        runs.skip(4);
+
+        runs.run("once", "It fails only once.", |_| {
+            assert!(has_run.replace(true));
+            Ok(())
+        });
+
+        let recorded = runs.recorded.unwrap();
+        assert_eq!(recorded.number, 4);
+        assert_eq!(recorded.failure.unwrap().invariant, "It fails only once.");
+    }
+
+    #[test]
+    fn recorded_run_is_the_first_one_if_all_are_recorded() {
+        let count = std::cell::Cell::new(0);
+        let mut runs = SmallRuns::new(None, None);
+        runs.record_all();
+
+        runs.run("counts", "It always fails.", |steps| {
+            steps.record("run", count.replace(count.get() + 1));
+            Err(Failure::new("It always fails.", ""))
+        });
+
+        assert_eq!(runs.recorded.unwrap().records[0].more, "run 0");
+    }
+
+    #[test]
+    fn trace_has_the_times_of_the_clock_and_nothing_after_its_end() {
+        let mut runs = SmallRuns::new(Some(0), None);
+
+        runs.run("timed", "It passes.", |steps| {
+            steps.use_clock(|| 7_000);
+            steps.note("before".to_owned());
+            steps.end();
+            steps.note("after".to_owned());
+            Ok(())
+        });
+
+        let expected = TraceRecord { at: 7_000, what: EventKind::Step, more: "before".to_owned() };
+        assert_eq!(runs.recorded.unwrap().records, [expected]);
     }
 }

@@ -22,6 +22,15 @@ impl Tier {
             Tier::Cluster => "cluster",
         }
     }
+
+    /// The number of small simulations in a seed. The program that checks a command line has only
+    /// the core tier, so it cannot count them. A test compares these numbers with each tier.
+    pub fn small_run_count(self) -> usize {
+        match self {
+            Tier::Core => 103,
+            Tier::Cluster => 128,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,10 +88,16 @@ impl Case {
             return Ok(());
         }
 
-        let options = self.options();
-        if self.less.small_run.is_some() && self.tier == Tier::Cluster {
-            return Err("--less run=N names a small simulation of the core tier".to_owned());
+        let count = self.tier.small_run_count();
+        if let Some(number) = self.less.small_run.filter(|number| *number >= count) {
+            let tier = self.tier.name();
+            let last = count - 1;
+            return Err(format!(
+                "--less run={number}: the {tier} tier has the small simulations 0 to {last}"
+            ));
         }
+
+        let options = self.options();
         if !self.choices.is_empty() && !options.has_cluster() {
             return Err(
                 "--members, --faults and --duration need the cluster that --less leaves out"

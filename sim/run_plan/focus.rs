@@ -74,8 +74,7 @@ impl Options {
 
     /// A seed with an overlap ends as soon as that is checked.
     pub(crate) fn has_components(&self) -> bool {
-        let off = &self.less.off;
-        !off.contains(&COMPONENTS) && (self.overlap().is_none() || !self.has_cluster())
+        self.less.keeps_small_runs(COMPONENTS) && (self.overlap().is_none() || !self.has_cluster())
     }
 
     pub(crate) fn has_cluster(&self) -> bool {

@@ -39,9 +39,6 @@ pub(crate) const RATES: [(&str, DisableRate); 27] = [
     ("snapshot-crashes", |options| options.snapshot_crash_permille = 0),
 ];
 
-/// Maximum list length. No seed draws a longer list.
-const LIST_MAX: usize = 10_000;
-
 impl Reductions {
     /// Refuses a number that is no reduction of what the seed has drawn.
     pub(crate) fn check(&self, drawn: &Options) -> Result<(), String> {
@@ -110,8 +107,7 @@ impl Reductions {
             let number = || value.parse::<u64>().map_err(|_| wrong());
             let list = || {
                 let numbers = value.split(',').filter(|number| !number.is_empty());
-                let list: Result<Vec<usize>, _> =
-                    numbers.take(LIST_MAX).map(str::parse::<usize>).collect();
+                let list: Result<Vec<usize>, _> = numbers.map(str::parse::<usize>).collect();
                 list.map_err(|_| wrong())
             };
 
@@ -122,6 +118,7 @@ impl Reductions {
                 "us" => less.safety_us = Some(number()?),
                 // `asks` is the earlier spelling, which saved cases have.
                 "requests" | "asks" => less.asks = Some(list()?),
+                "calls" => less.calls = Some(list()?),
                 "run" => less.small_run = Some(number()? as usize),
                 "steps" => less.steps = Some(list()?),
                 "faults" => less.faults = Some(list()?),
@@ -159,6 +156,7 @@ impl fmt::Display for Reductions {
 
         let lists = [
             ("requests", &self.asks),
+            ("calls", &self.calls),
             ("faults", &self.faults),
             ("clients", &self.clients),
             ("watchers", &self.watchers),
@@ -186,13 +184,20 @@ mod tests {
 
     #[test]
     fn reductions_round_trip_through_text() {
-        let text = "nodes=3:keys=1:ops=40:us=2000000:requests=2,3:faults=0,4,7:clients=1:watchers=:off=loss,tails";
+        let text = "nodes=3:keys=1:ops=40:us=2000000:requests=2,3:calls=5:faults=0,4,7:clients=1:watchers=:off=loss,tails";
         assert_eq!(Reductions::parse(text).unwrap().to_string(), text);
         assert_eq!(Reductions::parse("asks=2").unwrap().to_string(), "requests=2");
         assert_eq!(Reductions::parse("").unwrap(), Reductions::default());
         for wrong in ["nodes", "nodes=x", "moons=3", "off=light", "faults=1,-1"] {
             assert!(Reductions::parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn long_list_round_trips_whole() {
+        let less = Reductions { asks: Some((0..20_000).collect()), ..Reductions::default() };
+
+        assert_eq!(Reductions::parse(&less.to_string()), Ok(less));
     }
 
     #[test]

@@ -16,8 +16,12 @@ pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const OUTAGES: &str = "outages";
 pub(crate) const SCENARIOS: &str = "scenarios";
 pub(crate) const DISASTERS: &str = "disasters";
-pub(crate) const PARTS: [&str; 9] =
-    [CLUSTER, COMPONENTS, KNOBS, CONTROLLER, ACCIDENTS, SNAPSHOTS, OUTAGES, SCENARIOS, DISASTERS];
+/// The same for the episodes on the idle cluster.
+pub(crate) const EPISODES: &str = "episodes";
+pub(crate) const PARTS: [&str; 10] = [
+    CLUSTER, COMPONENTS, KNOBS, CONTROLLER, ACCIDENTS, SNAPSHOTS, OUTAGES, SCENARIOS, DISASTERS,
+    EPISODES,
+];
 
 /// What a run omits; by default nothing. Lists name the parts that are kept, by their index in draw
 /// order.
@@ -29,12 +33,14 @@ pub struct Reductions {
     pub ops: Option<usize>,
     /// The operations that are sent. For each other one, its client just waits.
     pub asks: Option<Vec<usize>>,
+    /// The generated calls of the fault phase that are sent.
+    pub calls: Option<Vec<usize>>,
     /// Time at which faults and clients end, in microseconds.
     pub safety_us: Option<u64>,
     pub faults: Option<Vec<usize>>,
     pub clients: Option<Vec<usize>>,
     pub watchers: Option<Vec<usize>>,
-    /// Core tier: the only small simulation that runs, without a cluster, and its kept steps.
+    /// The only small simulation that runs, without a cluster, and its kept steps.
     pub small_run: Option<usize>,
     pub steps: Option<Vec<usize>>,
     /// Rates that are set to zero, as names in `reduction_syntax::RATES`.
@@ -46,6 +52,11 @@ pub(super) fn keeps(list: Option<&Vec<usize>>, at: usize) -> bool {
 }
 
 impl Reductions {
+    /// Whether the small simulations of a part may run. One that is asked for by its number does.
+    pub(crate) fn keeps_small_runs(&self, part: &'static str) -> bool {
+        self.small_run.is_some() || !self.off.contains(&part)
+    }
+
     pub(crate) fn keeps_client(&self, client: usize) -> bool {
         keeps(self.clients.as_ref(), client)
     }
@@ -57,6 +68,10 @@ impl Reductions {
     /// Whether clients have drawn enough operations.
     pub(crate) fn has_reached_op_limit(&self, drawn: usize) -> bool {
         self.ops.is_some_and(|most| drawn >= most)
+    }
+
+    pub(crate) fn keeps_call(&self, call: usize) -> bool {
+        keeps(self.calls.as_ref(), call)
     }
 
     pub(crate) fn keeps_op(&self, ask: usize) -> bool {

@@ -10,7 +10,7 @@ use norn_harness::rng::Rng;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
-use crate::run_plan::reductions::keeps;
+use crate::run_plan::reductions::{EPISODES, keeps};
 
 /// A change in a member's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,6 +191,7 @@ pub(crate) fn draw_episodes(options: &Options) -> Vec<Vec<Step>> {
     let mut rng = options.rng_for("episodes");
     let count = match options.focus() {
         _ if !options.has_drills || options.profile.is_fault_free() => 0,
+        _ if options.less.off.contains(&EPISODES) => 0,
         Focus::Watches | Focus::Requests | Focus::Overlap => 0,
         Focus::Leases => rng.between(1, 3),
         _ => rng.below(3),

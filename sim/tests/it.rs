@@ -12,6 +12,8 @@ mod playground;
 
 #[path = "it/restore.rs"]
 mod restore;
+#[path = "it/small_runs.rs"]
+mod small_runs;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;

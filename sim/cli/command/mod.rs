@@ -18,7 +18,7 @@ use norn_harness::report::RunStatus;
 use crate::cli::args::{Args, Command};
 use crate::cli::runner::Runner;
 use crate::cli::{COMMIT, coverage, mutants, regressions};
-use crate::run_plan::case::{Case, Tier};
+use crate::run_plan::case::Case;
 use crate::run_plan::description::CaseDescription;
 
 /// Runs a command line that begins with the program's name, and prints its errors.
@@ -88,8 +88,8 @@ fn run_verbosely(args: &Args, runner: &Runner, case: &Case) -> Result<CaseResult
     // A long run has too many faults to list, and its events would take gigabytes.
     let lists_faults = !args.is_quiet && !case.choices.has_duration();
 
-    // The cluster's setup would mislead if a small simulation fails before it runs.
-    let has_small_runs = case.tier == Tier::Core && case.options().has_components();
+    // The cluster's setup would mislead if a small simulation fails.
+    let has_small_runs = case.options().has_components();
     if !has_small_runs {
         print_setup(args, case);
     }

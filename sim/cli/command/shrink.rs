@@ -19,7 +19,8 @@ pub(super) fn shrink(args: &Args) -> Result<RunStatus, String> {
     println!("commit {}, {}", COMMIT, case.command_line());
 
     let budget = Budget::new(args.runs, args.time);
-    let Some(mut search) = Search::begin(&case, budget, |case: &Case| runner.run(case))? else {
+    let Some(mut search) = Search::begin(&case, budget, |case: &Case| runner.run_and_count(case))?
+    else {
         return Err(format!("nothing to shrink: {} violated no invariant", case.command_line()));
     };
 

@@ -77,9 +77,12 @@ pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) -> CheckResu
     spawn_local(follower::watch_for_silent_splits(Rc::clone(deployment)));
 
     for _ in 0..rng.between(1, ACCIDENTS_MAX) {
-        site.pause().await;
-
         let accident = *rng.pick(&ACCIDENTS);
+        if !deployment.steps.keeps_next(site.rng.state()) {
+            continue;
+        }
+
+        site.pause().await;
         deployment.note(site.hosts()[0], format!("{accident:?}"));
         cause(accident, &mut site).await?;
 

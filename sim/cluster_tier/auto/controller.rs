@@ -128,6 +128,10 @@ pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
     let burst_permille = *rng.pick(&[100, 500, 800]);
 
     for _ in 0..rng.between(1, ACTIONS_MAX) {
+        if !deployment.steps.keeps_next(rng.state()) {
+            continue;
+        }
+
         // In a burst, the action follows soon after a pod has made progress.
         let pause = Duration::from_micros(rng.heavy_tailed(ACTION_PAUSE_US));
         if rng.chance_permille(burst_permille) {

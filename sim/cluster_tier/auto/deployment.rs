@@ -10,6 +10,7 @@ use madsim::task::spawn_local;
 use madsim::time::sleep;
 use norn_harness::failure::Failure;
 use norn_harness::rng::Rng;
+use norn_harness::small_runs::Steps;
 use norn_node::Members;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
 use norn_server::serve::ProcessExit;
@@ -17,6 +18,7 @@ use tokio::sync::Notify;
 
 use crate::cluster_tier::members::{run_nornd, run_removed_nornd};
 use crate::cluster_tier::state::add_exact_machine;
+use crate::cluster_tier::traced;
 
 /// The most voters that members grow to by themselves.
 pub(super) const VOTERS_MAX: usize = 7;
@@ -150,7 +152,7 @@ pub(super) struct Deployment {
     pub(super) is_healed: Cell<bool>,
     /// Whether an accident has cut links.
     pub(super) is_partitioned: Cell<bool>,
-    pub(super) steps: RefCell<Vec<String>>,
+    pub(super) steps: Steps,
     pub(super) failure: RefCell<Option<Failure>>,
     pub(super) failed: Notify,
     /// The exits that `supervise` has yet to handle.
@@ -170,7 +172,7 @@ pub(super) fn deployment() -> Rc<Deployment> {
 }
 
 impl Deployment {
-    pub(super) fn begin(mut rng: Rng) -> Rc<Deployment> {
+    pub(super) fn begin(mut rng: Rng, steps: Steps) -> Rc<Deployment> {
         let mut flags = vec![format!("--max-learners={}", rng.pick(&[1, 1, 2]))];
         if rng.chance_permille(400) {
             flags.extend(["--snapshot-count=20", "--snapshot-catchup-entries=10"].map(Into::into));
@@ -190,7 +192,7 @@ impl Deployment {
             last_progress: Cell::default(),
             progressed: Notify::new(),
             is_healed: Cell::new(false),
-            steps: RefCell::default(),
+            steps,
             failure: RefCell::default(),
             failed: Notify::new(),
             exits: RefCell::default(),
@@ -209,15 +211,14 @@ impl Deployment {
 
     pub(super) fn note(&self, host: Host, step: impl std::fmt::Display) {
         let pod = &self.pods.borrow()[host];
-        let at = world::now().as_secs_f64();
-        let step = format!("{at:.3} {}.t{}@{host}: {step}", pod.entry.host_name, pod.installation);
-        if self.failure.borrow().is_none() {
-            self.steps.borrow_mut().push(step);
-        }
+        let name = format!("{}.t{}@{host}", pod.entry.host_name, pod.installation);
+
+        self.steps.note(format!("{name} (n{}): {step}", host + 1));
     }
 
     pub(super) fn fail(&self, invariant: &'static str, detail: String) {
         self.failure.borrow_mut().get_or_insert(Failure::new(invariant, detail));
+        self.steps.end();
         self.failed.notify_one();
     }
 
@@ -308,7 +309,7 @@ impl Deployment {
         if world::is_running(host) {
             pod.killed_at = world::now();
         }
-        world::kill(host, kind, seed);
+        traced::kill(host, kind, seed, &self.steps);
         pod.status = None;
         pod.may_fail = false;
         pod.incarnation += 1;
@@ -336,6 +337,7 @@ impl Deployment {
         let incarnation = pod.incarnation + 1;
         let was_removed = pod.was_removed;
         self.pods.borrow_mut()[host] = Pod { incarnation, forces_new_cluster: false, ..pod };
+        self.steps.start(host);
         world::start(host, "pod", move || async move {
             let exit =
                 if was_removed { run_removed_nornd(args).await } else { run_nornd(args).await };

@@ -192,7 +192,11 @@ impl Transactions {
                     assert_eq!(kv.version, 1, "transaction {number} was applied more than once");
                     applied.insert(kv.mod_revision, write);
                 }
-                None => assert!(write.result().is_none_or(Result::is_err), "{number} is lost"),
+                None => assert!(
+                    write.result().is_none_or(Result::is_err),
+                    "transaction {number} was acknowledged, but its key {:?} is missing",
+                    marker(number)
+                ),
             }
         }
 

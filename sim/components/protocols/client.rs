@@ -20,6 +20,7 @@ mod watches;
 use std::time::Duration;
 
 use norn_harness::rng::Rng;
+use norn_harness::small_runs::Steps;
 
 use self::members::Members;
 use super::Check;
@@ -49,7 +50,7 @@ const SCENARIOS: [Scenario; 16] = [
     locks::observe,
 ];
 
-pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
+pub(super) fn run(mut rng: Rng, steps: &Steps) -> Check {
     let scenario = *rng.pick(&SCENARIOS);
     let mut members = Members::new(rng, steps);
     scenario(&mut members)?;

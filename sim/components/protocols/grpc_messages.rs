@@ -10,6 +10,7 @@ use norn_grpc::call::status::{
 };
 use norn_grpc::call::{Compression, MessageDecoder, message, timeout};
 use norn_harness::rng::Rng;
+use norn_harness::small_runs::Steps;
 
 use super::{Check, draw_bytes, draw_size};
 
@@ -39,18 +40,21 @@ impl ExpectedMessage {
     }
 }
 
-pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
-    check_body(&mut rng, steps)?;
-    check_timeout(&mut rng, steps)?;
-    check_status_message(&mut rng, steps)
+pub(super) fn run(mut rng: Rng, steps: &Steps) -> Check {
+    for check in [check_body, check_timeout, check_status_message] {
+        if steps.keeps_next(rng.state()) {
+            check(&mut rng, steps)?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks the percent-encoding of `grpc-message`.
-fn check_status_message(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
+fn check_status_message(rng: &mut Rng, steps: &Steps) -> Check {
     let alphabet = ['a', ' ', '%', '4', 'F', '~', '\x7f', '\x1f', '\n', 'é'];
     let len = rng.below(12);
     let text: String = (0..len).map(|_| *rng.pick(&alphabet)).collect();
-    steps.push(format!("status message {text:?}"));
+    steps.note(format!("status message {text:?}"));
 
     let encoded = percent_encoded(&text);
     let escapes = text.bytes().filter(|byte| *byte == b'%' || !(b' '..=b'~').contains(byte));
@@ -86,7 +90,7 @@ fn draw_message(rng: &mut Rng, bytes_max: usize, has_gzip: bool) -> DrawnMessage
 }
 
 /// Pushes a body into the decoder in chunks. Each message must come out as soon as it is complete.
-fn check_body(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
+fn check_body(rng: &mut Rng, steps: &Steps) -> Check {
     let unknown = Compression::from_header(Some(b"snappy"));
     require_eq!(unknown.map_err(|status| status.code), Err(UNIMPLEMENTED));
 
@@ -101,7 +105,7 @@ fn check_body(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
     for _ in 0..rng.between(1, 8) {
         let DrawnMessage { flag, payload, decoded } =
             draw_message(rng, bytes_max, encoding == Some("gzip"));
-        steps.push(format!("{encoding:?}: flag {flag}, {} of {bytes_max} bytes", payload.len()));
+        steps.note(format!("{encoding:?}: flag {flag}, {} of {bytes_max} bytes", payload.len()));
 
         let start = body.len();
         body.push(flag);
@@ -130,7 +134,7 @@ fn check_body(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
             for _ in 0..rng.between(1, 2) {
                 let limit = *rng.pick(&[prefix_end, expected.end, body.len()]);
                 let len = draw_size(rng, limit.saturating_sub(pushed));
-                steps.push(format!("a chunk of {len} bytes"));
+                steps.note(format!("a chunk of {len} bytes"));
                 decoder.push(body.slice(pushed..pushed + len));
                 pushed += len;
             }
@@ -146,7 +150,7 @@ fn check_body(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
 }
 
 /// Checks the parser of `grpc-timeout`, whose value is one to eight digits and a unit.
-fn check_timeout(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
+fn check_timeout(rng: &mut Rng, steps: &Steps) -> Check {
     let units = [
         ("n", Some(Duration::from_nanos(1))),
         ("u", Some(Duration::from_micros(1))),
@@ -165,7 +169,7 @@ fn check_timeout(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
         1 => (format!("+{count}"), false),
         _ => (format!("{count:0width$}"), width <= 8),
     };
-    steps.push(format!("grpc-timeout: {digits}{letter}"));
+    steps.note(format!("grpc-timeout: {digits}{letter}"));
 
     let parsed = timeout::parse(format!("{digits}{letter}").as_bytes());
     let expected = match unit {

@@ -18,6 +18,7 @@ use std::time::Duration;
 use norn_grpc::keepalive::KeepaliveConfig;
 use norn_grpc::{Backpressure, Connection, Limits, Reason};
 use norn_harness::rng::Rng;
+use norn_harness::small_runs::Steps;
 
 use self::hpack::Fields;
 use self::timers::{Shutdown, Timers};
@@ -73,7 +74,7 @@ struct Stream {
 /// The real connection (`server`), the generated client, and the model of the connection's state.
 struct Episode<'a> {
     rng: Rng,
-    steps: &'a mut Vec<String>,
+    steps: &'a Steps,
     now: Duration,
     limits: Limits,
     server: Connection,
@@ -93,6 +94,7 @@ struct Episode<'a> {
     recv_window: i64,
     send_window: i64,
     initial_send_window: i64,
+    has_server_settings: bool,
     /// The server's latest limit on streams.
     announced_streams_max: u32,
     /// Initial stream windows in the server's SETTINGS frames, until the client acknowledges them.
@@ -108,9 +110,9 @@ struct Episode<'a> {
 
 /// Runs a handshake and up to `STEPS` random actions. If the connection survives them, the episode
 /// ends with a protocol violation.
-pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
+pub(super) fn run(mut rng: Rng, steps: &Steps) -> Check {
     let limits = draw_limits(&mut rng);
-    steps.push(format!("{limits:?}"));
+    steps.note(format!("{limits:?}"));
     let mut episode = Episode::new(rng, steps, limits);
     episode.handshake()?;
 
@@ -119,6 +121,9 @@ pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
     for _ in 0..STEPS {
         if episode.is_over() {
             return Ok(());
+        }
+        if !steps.keeps_next(episode.rng.state()) {
+            continue;
         }
 
         let index = draw_weighted_index(&mut episode.rng, &weights);
@@ -183,7 +188,7 @@ const ACTIONS: [(u64, Action); 17] = [
 ];
 
 impl<'a> Episode<'a> {
-    fn new(mut rng: Rng, steps: &'a mut Vec<String>, limits: Limits) -> Episode<'a> {
+    fn new(mut rng: Rng, steps: &'a Steps, limits: Limits) -> Episode<'a> {
         let now = Duration::from_secs(rng.below(10_000));
         Episode {
             rng,
@@ -203,6 +208,7 @@ impl<'a> Episode<'a> {
             recv_window: INITIAL_WINDOW,
             send_window: INITIAL_WINDOW,
             initial_send_window: INITIAL_WINDOW,
+            has_server_settings: false,
             announced_streams_max: u32::MAX,
             unacknowledged: VecDeque::new(),
             acknowledged_window: limits.stream_window.into(),

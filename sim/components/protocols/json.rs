@@ -2,6 +2,7 @@
 //! mapping allows, some with a defect. `serde_json` decides what is well-formed.
 
 use norn_harness::rng::Rng;
+use norn_harness::small_runs::Steps;
 use norn_proto::etcdserverpb as pb;
 use norn_server::client_api::http::json::values::JsonSplitter;
 use norn_server::client_api::http::json::{self, MethodTypes};
@@ -81,23 +82,27 @@ struct Request {
     protobuf: Option<Vec<u8>>,
 }
 
-pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
+pub(super) fn run(mut rng: Rng, steps: &Steps) -> Check {
     let mut splitter = JsonSplitter::default();
     for _ in 0..4 {
-        check_request(&mut rng, steps, &mut splitter)?;
+        if steps.keeps_next(rng.state()) {
+            check_request(&mut rng, steps, &mut splitter)?;
+        }
     }
     require_eq!(splitter.last_json(), Ok(None));
 
     for _ in 0..4 {
-        check_syntax(&mut rng, steps)?;
+        if steps.keeps_next(rng.state()) {
+            check_syntax(&mut rng, steps)?;
+        }
     }
     Ok(())
 }
 
 /// Pushes a request into the splitter in chunks, and converts the value that comes out.
-fn check_request(rng: &mut Rng, steps: &mut Vec<String>, splitter: &mut JsonSplitter) -> Check {
+fn check_request(rng: &mut Rng, steps: &Steps, splitter: &mut JsonSplitter) -> Check {
     let Request { service, method, text, protobuf } = draw_request(rng);
-    steps.push(text.clone());
+    steps.note(text.clone());
 
     let padded = format!("{}{text}", space(rng));
     let mut rest = padded.as_bytes();
@@ -118,7 +123,7 @@ fn check_request(rng: &mut Rng, steps: &mut Vec<String>, splitter: &mut JsonSpli
 }
 
 /// Changes one byte of a value, or truncates it. The splitter must then agree with `serde_json`.
-fn check_syntax(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
+fn check_syntax(rng: &mut Rng, steps: &Steps) -> Check {
     let mut text = format!("[{}]", draw_value(rng, 3)).into_bytes();
     let at = rng.between(1, text.len() as u64 - 1) as usize;
     match rng.below(4) {
@@ -126,7 +131,7 @@ fn check_syntax(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
         1 => drop(text.remove(at)),
         _ => text.insert(at, *rng.pick(b"{}[],:\"\\-+.0e \x1fux")),
     }
-    steps.push(text.escape_ascii().to_string());
+    steps.note(text.escape_ascii().to_string());
 
     let mut reference = serde_json::Deserializer::from_slice(&text).into_iter::<IgnoredAny>();
     let expected = reference.next().and_then(Result::ok).map(|_| &text[..reference.byte_offset()]);

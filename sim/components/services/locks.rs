@@ -148,6 +148,10 @@ pub(super) async fn run(mut setup: Setup) -> Check {
     let mut expired = Vec::new();
 
     for _ in 0..STEPS {
+        if !setup.keeps_next_step() {
+            continue;
+        }
+
         let index = setup.rng.below(SESSIONS as u64) as usize;
         let session = &sessions[index];
         let draw = setup.rng.below(10);

@@ -79,7 +79,9 @@ pub(super) async fn run(setup: Setup) -> Check {
     episode.compare(Method::LeaseGrant, grant, take_header).await?;
 
     for _ in 0..STEPS {
-        episode.step().await?;
+        if episode.setup.keeps_next_step() {
+            episode.step().await?;
+        }
     }
     episode.settle().await?;
 
@@ -324,7 +326,7 @@ impl Episode {
         let others: Vec<_> = members.filter(|member| !lags || *member != chosen).collect();
 
         if lags {
-            self.setup.note(format!("member {chosen} lags, and becomes the proxy's only one"));
+            self.setup.note(format!("n{} lags, and becomes the proxy's only member", chosen + 1));
             world::reject(links(chosen, &[&others[..], &[PROXY]].concat()));
 
             sleep(RECONNECTION_TIME).await;

@@ -10,7 +10,7 @@ use norn_harness::rng::Rng;
 use norn_node::{Config, Node};
 use norn_raft::Message;
 use norn_server::platform::runtime::disk::Reader;
-use norn_server::platform::runtime::simulated::{self as world, Environment, Host};
+use norn_server::platform::runtime::simulated::{Environment, Host};
 
 use super::MEMBERS;
 use crate::cluster_tier::standalone::{DISK_US, LINK_US, RESEND_US};
@@ -136,11 +136,11 @@ impl Environment for SlowLinks {
         if warnings.len() == WARNINGS_MAX {
             warnings.pop_front();
         }
-        warnings.push_back(format!("n{host}: {}", line.trim_end()));
+        warnings.push_back(format!("n{}: {}", host + 1, line.trim_end()));
     }
 
     fn on_corruption_accepted(&mut self, from: Host, to: Host) {
-        panic!("at {:?}, n{to} has accepted corrupt data from n{from}", world::now());
+        panic!("n{} has accepted corrupt data from n{}", to + 1, from + 1);
     }
 
     // The model needs no messages.

@@ -57,14 +57,14 @@ impl Episode<'_> {
 
         for _ in 0..self.rng.between(1, 2) {
             let fault = *self.rng.pick(&FAULTS);
-            self.note(format!("{fault:?}, with the sender n{sender}"));
+            self.steps.note(format!("{fault:?}, with the sender n{}", sender + 1));
             self.begin_fault(fault, sender).await;
         }
 
         let duration_ms = self.rng.pick(&DURATIONS_MS) * self.rng.between(80, 120) / 100;
         sleep(Duration::from_millis(duration_ms)).await;
 
-        self.note("the faults end".to_owned());
+        self.steps.note("the faults end".to_owned());
         world::heal_links();
         for host in 0..MEMBERS {
             world::corrupt_next(host, self.receiver, None);
@@ -174,7 +174,7 @@ impl Episode<'_> {
         let len = disk.len(&file).ok()?.filter(|len| *len > 0)?;
         let offset = self.rng.below(len);
 
-        self.note(format!("damage at byte {offset} of {file}"));
+        self.steps.note(format!("damage at byte {offset} of {file}"));
         Some((file, offset))
     }
 }

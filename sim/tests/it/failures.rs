@@ -256,6 +256,26 @@ fn removing_parts_of_a_case_keeps_the_other_faults() {
 }
 
 #[test]
+fn reduced_case_sends_only_the_listed_calls() {
+    let calls = |less: &str| -> Vec<(u64, String)> {
+        let less = Reductions::parse(&format!("off=components,drills:{less}")).unwrap();
+        let case = Case { seed: 1, profile: Profile::Storm, less, ..Case::default() };
+        let records = runner::run_core(&case, true).1.unwrap().records.into_iter();
+
+        let fault_phase = records.take_while(|record| record.what != EventKind::Heal);
+        let calls = fault_phase.filter(|record| record.more.starts_with("Call {"));
+        calls.map(|record| (record.at, record.more)).collect()
+    };
+
+    let all = calls("");
+    let first = calls("calls=0,1,2,3,4,5,6,7,8,9");
+
+    assert!((1..=10).contains(&first.len()) && all.len() > 100, "{first:?}");
+    assert_eq!(first, all[..first.len()]);
+    assert_eq!(calls("calls="), []);
+}
+
+#[test]
 fn every_fault_and_every_message_occurs() {
     let mut tally = EventCounts::default();
     for seed in 0..60 {

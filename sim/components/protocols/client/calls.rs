@@ -149,6 +149,10 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
         Caller { has_password, needs_token: has_password, token, wait_for_ready, link: None };
 
     for _ in 0..6 {
+        if !members.keeps_next_step() {
+            continue;
+        }
+
         if members.rng.chance_permille(100) && caller.link.take().is_some() {
             client.switch_endpoint();
             members.expect_failover();
@@ -168,7 +172,7 @@ impl Caller {
             timeout.map_or(client.without_timeout(), |timeout| client.with_timeout(timeout));
         let mut op = operations::draw(&mut members.rng, client);
 
-        members.steps.push(format!("{} is {:?}, timeout {timeout:?}", op.method, op.idempotency));
+        members.steps.note(format!("{} is {:?}, timeout {timeout:?}", op.method, op.idempotency));
 
         // A defragmentation has no deadline. Its timeout only limits the retries.
         let mut retries = Retries::default();
@@ -264,7 +268,7 @@ impl Caller {
             members.expect_silence(LONG_TIME)?;
         }
 
-        members.steps.push(format!("{reaction:?}"));
+        members.steps.note(format!("{reaction:?}"));
         let server = &mut members.links[call.link].server;
         let undecodable = |code| Failed { status: unknown(code, ""), ..transport(Effect::Unknown) };
 

@@ -35,7 +35,7 @@ pub(super) fn dial(members: &mut Members<'_>) -> Check {
     let (configured, dial_timeout) = draw_timeout(members);
     let draw = |_| *members.rng.pick(&[Port::Accepts, Port::Refuses, Port::DropsPackets]);
     let ports: Vec<Port> = (0..count).map(draw).collect();
-    members.steps.push(format!("{ports:?}, dial timeout {configured:?}"));
+    members.steps.note(format!("{ports:?}, dial timeout {configured:?}"));
     members.executor.world.lock().ports = ports.clone();
     let client = members
         .client(|options| options.user(USER, PASSWORD).dial_timeout(configured).timeout(None))?;
@@ -118,7 +118,7 @@ pub(super) fn keep_alive(members: &mut Members<'_>) -> Check {
     if is_always {
         members.limits.keepalive.ping_min = Duration::ZERO;
     }
-    members.steps.push(format!("{watches} watches, {time:?}, {configured:?}, always: {is_always}"));
+    members.steps.note(format!("{watches} watches, {time:?}, {configured:?}, always: {is_always}"));
 
     let always = |options: Options| if is_always { options.keep_alive_always() } else { options };
     let client = members.client(|options| always(options).keep_alive(time, configured))?;

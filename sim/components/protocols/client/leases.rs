@@ -65,6 +65,10 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
     let mut holder = Holder::new(members, &client)?;
 
     for _ in 0..members.rng.below(6) {
+        if !members.keeps_next_step() {
+            continue;
+        }
+
         let (mut call, mut sent) = holder.expect_renewals(members)?;
 
         // Some renewals fail, at times often enough in a row that the client has to pause.

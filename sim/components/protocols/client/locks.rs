@@ -267,6 +267,10 @@ pub(super) fn observe(members: &mut Members<'_>) -> Check {
     let mut reported = None;
     let mut watch = None;
     for _ in 0..4 {
+        if !members.keeps_next_step() {
+            continue;
+        }
+
         let task = members.executor.spawn(async move { (leaders.next().await, leaders) });
 
         let leader = loop {

@@ -13,6 +13,7 @@ use norn_grpc::frame::{self, FrameDecoder};
 use norn_grpc::keepalive::KeepaliveConfig;
 use norn_grpc::{Connection, Inbound, Limits, RequestHead};
 use norn_harness::rng::Rng;
+use norn_harness::small_runs::Steps;
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
@@ -93,7 +94,7 @@ impl Call {
 /// something of the client.
 pub(super) struct Members<'a> {
     pub rng: Rng,
-    pub steps: &'a mut Vec<String>,
+    pub steps: &'a Steps,
     pub executor: Executor,
     pub links: Vec<Link>,
     pub limits: Limits,
@@ -108,7 +109,7 @@ pub(super) fn header(revision: i64) -> Option<pb::ResponseHeader> {
 }
 
 impl<'a> Members<'a> {
-    pub(super) fn new(mut rng: Rng, steps: &'a mut Vec<String>) -> Members<'a> {
+    pub(super) fn new(mut rng: Rng, steps: &'a Steps) -> Members<'a> {
         let executor = Executor::default();
         let count = rng.between(1, 3) as usize;
         executor.world.lock().ports = vec![Port::Accepts; count];
@@ -145,7 +146,7 @@ impl<'a> Members<'a> {
             format!("{scheme}{}{end}", authority(member))
         };
         let endpoints: Vec<String> = (0..self.order.len()).map(spell).collect();
-        self.steps.push(format!("endpoints {endpoints:?}"));
+        self.steps.note(format!("endpoints {endpoints:?}"));
 
         let world = self.executor.world.clone();
         let mut options = Options::new(endpoints.join(",") + ",").runtime(Arc::new(world.clone()));
@@ -158,6 +159,11 @@ impl<'a> Members<'a> {
         }
 
         configure(options).client().map_err(|error| error.to_string())
+    }
+
+    /// Whether the next step takes place, or shrinking has left it out.
+    pub(super) fn keeps_next_step(&mut self) -> bool {
+        self.steps.keeps_next(self.rng.state())
     }
 
     pub(super) fn now(&self) -> Duration {
@@ -248,7 +254,7 @@ impl<'a> Members<'a> {
     /// Demands a call at the current member within `timeout`, and checks the headers that every
     /// call has.
     pub(super) fn expect_call(&mut self, method: &str, timeout: Duration) -> Check<Call> {
-        self.steps.push(format!("{:?}: {method} is due within {timeout:?}", self.now()));
+        self.steps.note(format!("{:?}: {method} is due within {timeout:?}", self.now()));
         self.run_until(self.now() + timeout, |_| false)?;
         let call = self.arrived.pop_front().ok_or("the request is missing")?;
         require_eq!(call.member, self.order[0]);
@@ -309,7 +315,7 @@ impl<'a> Members<'a> {
 
     /// Ends a call with a status: in trailers, or as a trailers-only response if nothing was sent.
     pub(super) fn finish(&mut self, call: &Call, code: u8, text: &str) {
-        self.steps.push(format!("status {code} {text:?}"));
+        self.steps.note(format!("status {code} {text:?}"));
         let code = code.to_string();
         let text = percent_encoded(text);
         let status = [(&b"grpc-status"[..], code.as_bytes()), (b"grpc-message", text.as_bytes())];
@@ -351,8 +357,8 @@ impl<'a> Members<'a> {
         Ok(token)
     }
 
-    pub(super) fn close(&mut self, link: usize) {
-        self.steps.push(format!("connection {link} is closed"));
+    pub(super) fn close(&self, link: usize) {
+        self.steps.note(format!("connection {link} is closed"));
         let pipe = &mut self.executor.world.lock().pipes[link];
         pipe.is_closed = true;
         pipe.wake_reader();

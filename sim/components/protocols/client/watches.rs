@@ -171,7 +171,7 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
     let consumer = *members.rng.pick(&[Typed, Raw, RawWithProgress, RawWithLeader]);
     let has_password = members.rng.chance_permille(500);
     let start = *members.rng.pick(&[0, 5]);
-    members.steps.push(format!("{consumer:?} watch from {start}, password: {has_password}"));
+    members.steps.note(format!("{consumer:?} watch from {start}, password: {has_password}"));
 
     let client = members
         .client(|options| if has_password { options.user(USER, PASSWORD) } else { options })?;
@@ -190,6 +190,10 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
     let task = members.executor.spawn(consume(client, consumer, start, watcher.received.clone()));
 
     for _ in 0..members.rng.below(12) {
+        if !members.keeps_next_step() {
+            continue;
+        }
+
         let mut call = watcher.accept(members)?;
         let next = watcher.stream_events(members, &mut call)?;
         watcher.break_stream(members, call, next)?;
@@ -261,7 +265,7 @@ impl Watcher {
             let lead = if batch.is_empty() { 0 } else { members.rng.below(9) as i64 };
             let revision = end - 1 + lead;
             let event_revisions = revisions(&batch);
-            members.steps.push(format!("events {event_revisions:?} at revision {revision}"));
+            members.steps.note(format!("events {event_revisions:?} at revision {revision}"));
 
             send_in_fragments(members, call, revision, batch);
             members.settle()?;

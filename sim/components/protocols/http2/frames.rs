@@ -35,7 +35,7 @@ impl Episode<'_> {
     /// Delivers a frame, and checks the reaction that the model expects by now.
     pub(super) fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Check {
         let start = &payload[..payload.len().min(12)];
-        self.steps.push(format!(
+        self.steps.note(format!(
             "client: type {kind}, flags {flags:#x}, stream {stream}, {} bytes {start:?}",
             payload.len()
         ));

@@ -57,7 +57,7 @@ impl Episode<'_> {
 
     pub(super) fn read_request(&mut self) -> Check {
         let Some(id) = self.pick_stream(|stream| stream.is_dispatched) else { return Ok(()) };
-        self.steps.push(format!("handler {id}: reads"));
+        self.steps.note(format!("handler {id}: reads"));
 
         let inbound = self.server.read_data(id);
         let Some(stream) = self.streams.get_mut(&id) else {
@@ -154,12 +154,12 @@ impl Episode<'_> {
             }
         };
 
-        self.steps.push(format!("handler {id}: {step} ({len} bytes)"));
+        self.steps.note(format!("handler {id}: {step} ({len} bytes)"));
         Ok(())
     }
 
     fn check_capacity(&mut self, id: u32) -> Check {
-        self.steps.push(format!("handler {id}: checks the send capacity"));
+        self.steps.note(format!("handler {id}: checks the send capacity"));
         let has_capacity = self.server.has_send_capacity(id);
         require_eq!(has_capacity.is_some(), self.streams.contains_key(&id));
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
@@ -174,7 +174,7 @@ impl Episode<'_> {
     pub(super) fn change_backpressure(&mut self) -> Check {
         use Backpressure::{Off, Refuse, Throttle};
         let level = *self.rng.pick(&[Off, Off, Off, Throttle, Refuse]);
-        self.steps.push(format!("server: backpressure {level:?}"));
+        self.steps.note(format!("server: backpressure {level:?}"));
 
         // The server announces other stream windows when it starts or stops to throttle.
         if (level == Off) != (self.backpressure == Off) {
@@ -191,7 +191,7 @@ impl Episode<'_> {
     pub(super) fn write_output(&mut self) -> Check {
         let all = self.unwritten.len();
         let count = if self.rng.chance_permille(500) { all } else { draw_size(&mut self.rng, all) };
-        self.steps.push(format!("socket: takes {count} of {all} bytes"));
+        self.steps.note(format!("socket: takes {count} of {all} bytes"));
 
         self.unwritten.drain(..count);
         self.server.advance_output(count);

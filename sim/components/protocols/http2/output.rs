@@ -171,7 +171,7 @@ impl Episode<'_> {
         let signed = |count: u32| count.min(WINDOW_MAX as u32);
         require_eq!(signed(self.announced_streams_max), signed(self.limits.streams_max));
 
-        let is_first = self.unwritten.len() > 9 && self.steps.len() == 1;
+        let is_first = !std::mem::replace(&mut self.has_server_settings, true);
         require!(!is_first || value(MAX_HEADER_LIST_SIZE) == Some(self.limits.header_bytes_max));
 
         self.unacknowledged.push_back(window);

@@ -113,7 +113,7 @@ impl Episode<'_> {
         let due = self.next_deadline();
         let soon = self.now + Duration::from_secs(1);
         self.now = self.now.max(*self.rng.pick(&[soon, due - NANOSECOND, due]));
-        self.steps.push(format!("time: {:?}, with a deadline at {due:?}", self.now));
+        self.steps.note(format!("time: {:?}, with a deadline at {due:?}", self.now));
 
         let timers = &mut self.timers;
         let config = self.limits.keepalive;
@@ -140,7 +140,7 @@ impl Episode<'_> {
 
     /// Starts a graceful shutdown. A second request for one must have no effect.
     pub(super) fn shut_down(&mut self) -> Check {
-        self.steps.push("server: shuts down".to_owned());
+        self.steps.note("server: shuts down".to_owned());
         self.server.graceful_shutdown(self.now);
 
         if self.shutdown == Shutdown::NotStarted {

@@ -154,7 +154,7 @@ impl Episode<'_> {
     fn flood(&mut self) -> Check {
         let useless = frame(UNKNOWN_TYPE, 0, 0, &[]);
         for _ in 0..2 {
-            self.steps.push(format!("client: {FLOOD_FRAMES_MAX} frames of an unknown type"));
+            self.steps.note(format!("client: {FLOOD_FRAMES_MAX} frames of an unknown type"));
             self.now += FLOOD_WINDOW + Duration::from_nanos(1);
             self.server.receive(&useless.repeat(FLOOD_FRAMES_MAX), self.now);
             self.observe()?;
@@ -167,7 +167,7 @@ impl Episode<'_> {
     /// Delivers bytes that are a connection error. The server must ignore the frame that follows
     /// them.
     fn fail_with(&mut self, reason: Reason, bytes: &[u8]) -> Check {
-        self.steps.push(format!("client: {:?}", &bytes[..bytes.len().min(40)]));
+        self.steps.note(format!("client: {:?}", &bytes[..bytes.len().min(40)]));
         self.expect_failure(reason);
         self.deliver(&[bytes, &frame(SETTINGS, 0, 0, &[])].concat());
         self.observe()
