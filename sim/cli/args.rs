@@ -405,6 +405,7 @@ mod tests {
             ("run --duration 2h", "1s to 1h"),
             ("run --faults partitions", "clock-skew, partition"),
             ("run --faults partition,", "is none of"),
+            ("run --faults none,crash", "cannot be combined"),
             ("run --faults partition --members 1", "at least 2 members"),
             ("sweep --faults rolling-restart", "--tier cluster"),
             ("sweep --faults crash --profile calm", "has no faults"),

@@ -110,6 +110,10 @@ impl Choices {
     }
 
     pub(crate) fn set_faults(&mut self, text: &str) -> Result<(), String> {
+        if text != NO_FAULTS && text.split(',').any(|word| word == NO_FAULTS) {
+            return Err(format!("--faults: {NO_FAULTS} cannot be combined with a fault"));
+        }
+
         let find = |word: &str| {
             let found = FAULTS.iter().find(|fault| fault.name == word.trim());
             let unknown = || format!("--faults: {word:?} is none of {}", fault_names());
