@@ -274,6 +274,8 @@ impl Args {
 
         if let Some(flag) = self.ignored_case_flag() {
             Err(format!("{name} runs given cases, so it takes no {flag}"))
+        } else if let Some((flag, commands)) = self.ignored_output_flag() {
+            Err(format!("{name} takes no {flag}: use {commands}"))
         } else if self.seeds.is_some() && !has_range {
             Err(format!("{name} takes no --seeds: use sweep"))
         } else if self.seeds.is_some() && self.case.seed.is_some() {
@@ -288,6 +290,27 @@ impl Args {
             Err("--trace and --tla need a run without --format json and --junit".to_owned())
         } else {
             Ok(())
+        }
+    }
+
+    /// A flag that names an output which the command does not write, and the commands that do.
+    fn ignored_output_flag(&self) -> Option<(&'static str, &'static str)> {
+        use Command::{Bugs, Flight, Replay, Report, Run, Shrink, Sweep};
+
+        let command = self.command();
+        // A run whose result a program reads is a sweep of one seed.
+        let is_sweep = matches!(command, Sweep | Bugs) || self.has_result_format();
+
+        if self.out.is_some() && !matches!(command, Shrink | Report | Flight) {
+            Some(("--out", "shrink, report or flight"))
+        } else if self.trace.is_some() && !matches!(command, Run | Replay | Flight) {
+            Some(("--trace", "run, replay or flight"))
+        } else if self.tla.is_some() && !matches!(command, Run | Sweep) {
+            Some(("--tla", "run or sweep"))
+        } else if self.keep.is_some() && !is_sweep {
+            Some(("--keep", "sweep or bugs"))
+        } else {
+            None
         }
     }
 
@@ -438,6 +461,22 @@ mod tests {
             let error = parsed(wrong).unwrap_err().to_string();
             assert!(error.contains(remedy), "{wrong}: {error}");
         }
+    }
+
+    #[test]
+    fn output_that_the_command_would_not_write_is_refused() {
+        for (wrong, remedy) in [
+            ("run --seed 1 --out x.html", "takes no --out: use shrink, report"),
+            ("replay x.case --tla traces", "takes no --tla: use run or sweep"),
+            ("shrink x.case --trace x.txt", "takes no --trace: use run, replay"),
+            ("sweep --trace x.txt", "takes no --trace"),
+            ("run --seed 1 --keep failures", "takes no --keep: use sweep"),
+        ] {
+            let error = parsed(wrong).unwrap_err().to_string();
+            assert!(error.contains(remedy), "{wrong}: {error}");
+        }
+
+        assert!(parsed("run --seed 1 --format json --keep failures").is_ok());
     }
 
     #[test]

@@ -49,17 +49,9 @@ fn execute(args: &Args) -> Result<RunStatus, String> {
     if let Some(dir) = &args.tla {
         return tla::write(args, dir);
     }
-    let is_sweep =
-        matches!(args.command(), Command::Sweep | Command::Bugs) || args.has_result_format();
-    if is_sweep && args.trace.is_some() {
-        eprintln!("--trace has no effect on a sweep: use it with `run` or `replay`");
-    }
-    if !is_sweep && args.keep.is_some() {
-        eprintln!("--keep has no effect on a single run: use it with `sweep` or `bugs`");
-    }
 
     match args.command() {
-        Command::Run if !is_sweep => run::run(args),
+        Command::Run if !args.has_result_format() => run::run(args),
         Command::Run | Command::Sweep | Command::Bugs => sweep::sweep(args),
         Command::Coverage => coverage::report(args),
         Command::Shrink => shrink::shrink(args),
