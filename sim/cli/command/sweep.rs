@@ -93,8 +93,10 @@ pub(super) fn sweep(args: &Args) -> Result<RunStatus, String> {
     }
 
     // A sweep whose time ended before any run has shown nothing, and must not pass.
-    let without_failure = if totals.ran > 0 { RunStatus::Pass } else { RunStatus::Harness };
-    Ok(totals.exit.unwrap_or(without_failure))
+    if totals.ran == 0 {
+        return Err("--time has ended before the first run".to_owned());
+    }
+    Ok(totals.exit.unwrap_or(RunStatus::Pass))
 }
 
 /// Runs a case. Also returns whether it was rerun to check determinism.
