@@ -270,10 +270,12 @@ fn reduced_case_sends_only_the_listed_calls() {
         calls.map(|record| (record.at, record.more)).collect()
     };
 
+    // The numbers count attempts, and the earliest ones find no member that runs.
+    let numbers: Vec<_> = (0..50).map(|number| number.to_string()).collect();
+    let first = calls(&format!("calls={}", numbers.join(",")));
     let all = calls("");
-    let first = calls("calls=0,1,2,3,4,5,6,7,8,9");
 
-    assert!((1..=10).contains(&first.len()) && all.len() > 100, "{first:?}");
+    assert!((1..=50).contains(&first.len()) && all.len() > 100, "{first:?}");
     assert_eq!(first, all[..first.len()]);
     assert_eq!(calls("calls="), []);
 }
