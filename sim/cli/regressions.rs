@@ -35,9 +35,11 @@ pub(crate) fn refresh(args: &Args, file: &str) -> Result<RunStatus, String> {
         return Err(format!("{file}: no case has such a mutant; add @plant=NAME after a seed"));
     }
 
+    // The simulator includes `sim/seeds.txt`, so it would be built again after each replaced line.
+    let runner = Runner::new(wanted.iter().map(|(_, case)| case))?;
+
     let mut caught = 0;
     for (at, case) in &wanted {
-        let runner = Runner::new([case])?;
         let Some(found) = find(&runner, case, args)? else {
             let command = case.command_line();
             println!("NOT FOUND within {} CPU seconds: {command}", args.budget_s);
