@@ -24,6 +24,9 @@ pub use self::cluster::Cluster;
 
 /// Environment variable that selects a single seed to run instead of the whole range.
 pub const SEED: &str = "NORN_SEED";
+/// A server overflows the default stack of a thread, and an application's build may have no
+/// optimization at all. Pages that are never used cost nothing.
+const STACK_BYTES: usize = 64 << 20;
 
 /// Runs an application against a simulated cluster. Runs with the same seed are identical.
 ///
@@ -53,8 +56,10 @@ pub fn run_seeds(
         text.parse::<u64>().unwrap_or_else(|_| panic!("{SEED}={text} is not a number"))
     });
     for seed in only.map_or(seeds, |seed| seed..seed + 1) {
+        let run_seed = || run(seed, members, async |cluster| application(cluster).await);
         let tried = std::thread::scope(|scope| {
-            scope.spawn(|| run(seed, members, async |cluster| application(cluster).await)).join()
+            let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+            thread.spawn_scoped(scope, run_seed).expect("a thread").join()
         });
         if let Err(panic) = tried {
             panic!("seed {seed} fails: {}\nOnly this one: {SEED}={seed}", panic_message(&*panic));
