@@ -180,11 +180,7 @@ impl<R: Reader> Node<R> {
             NodeInput::WatchDrained { stream, count } => watchers.drained(stream, count),
             NodeInput::Fail { reason } => turn.fail(&reason),
             NodeInput::DataLost { reason } => turn.fail_with_data_loss(&reason),
-            NodeInput::FreeSpace { bytes } => {
-                self.tasks.reclaim.set_free_space(state, bytes);
-                self.health.space.on_free_space(turn, log, state, bytes);
-                self.limit_replaced_stores(bytes);
-            }
+            NodeInput::FreeSpace { bytes } => self.on_free_space(bytes),
             NodeInput::Contradicted(is_contradicted) => self.set_contradicted(is_contradicted),
             NodeInput::CopiesOnWrite => self.health.space.copies_on_write = true,
             NodeInput::FreeWalSpace { bytes } => self.tasks.reclaim.set_free_wal_space(bytes),

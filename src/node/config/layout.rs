@@ -73,6 +73,11 @@ impl Config {
         self.rev_dir.join("contradicted")
     }
 
+    /// Marks a store that a snapshot has replaced without a proof that it continues the store.
+    pub fn replaced_marker(&self) -> FileName {
+        self.rev_dir.join("replaced")
+    }
+
     /// A marker that a replay of the whole WAL may not yield the member's data: etcd can be started
     /// on a database without a WAL. The marker is in the WAL directory, to outlive the store.
     pub(crate) fn imported_marker(&self) -> FileName {

@@ -32,22 +32,24 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Removes the oldest replaced store from the quarantine, if too few bytes are `free`.
-    pub(super) fn limit_replaced_stores(&mut self, free: u64) {
-        let Node { turn, log, state, health, .. } = self;
-        if health.space.lacks_replaced_stores {
-            return;
+    /// Takes a measurement of the disk. Replaced stores count as free, because they give way.
+    pub(super) fn on_free_space(&mut self, free: u64) {
+        let Node { turn, log, state, health, tasks, .. } = self;
+
+        let mut stores = Vec::new();
+        if !health.space.lacks_replaced_stores
+            && let Ok(listed) = replaced_stores::list(state.backend.reader(), &turn.config)
+        {
+            health.space.lacks_replaced_stores = listed.is_empty();
+            stores = listed;
         }
 
-        let Ok(stores) = replaced_stores::list(state.backend.reader(), &turn.config) else {
-            return;
-        };
-        health.space.lacks_replaced_stores = stores.is_empty();
+        let available = free.saturating_add(replaced_stores::total_bytes(&stores));
+        tasks.reclaim.set_free_space(state, free);
+        health.space.on_free_space(turn, log, state, available);
 
         if let Some(store) = replaced_stores::first_to_remove(stores, free) {
-            let text =
-                "removing a replaced store from quarantine, because the disk has little space";
-            turn.warn(text, vec![("dir", store.dir.to_string())]);
+            turn.warn(replaced_stores::REMOVAL_NOTE, vec![("dir", store.dir.to_string())]);
 
             log.work.next_bulk.ops().extend(store.removal);
             log.work.next_bulk.end_part(BulkPart::Other);

@@ -55,6 +55,8 @@ impl PeerFilter {
         } else if state.log_id.conflicts(raft, message.kind, message.vote) {
             sometimes!("a message comes from a log of another origin");
             DropReason::OtherLog
+        } else if acknowledges_beyond_log(raft, message) {
+            DropReason::BeyondLog
         } else {
             return Ok(());
         };
@@ -62,6 +64,15 @@ impl PeerFilter {
         turn.log_drop(reason, message);
         Err(reason)
     }
+}
+
+/// A follower that runs etcd does not notice that its leader lacks committed entries. It only
+/// acknowledges its own commit index, for ever.
+fn acknowledges_beyond_log(raft: &RawNode, message: &Message) -> bool {
+    let is_acknowledgement = message.kind == MessageKind::AppResp && !message.reject;
+    let is_for_this_leader = raft.is_leader() && message.term == raft.term();
+
+    is_acknowledgement && is_for_this_leader && message.index > raft.last_index()
 }
 
 /// What raft may see of a vote request from another log: its term, with a log that gets no vote.

@@ -19,7 +19,7 @@ use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::members::recorded::{Note, RecordedMembership, stored_members};
-use crate::snapshot::replaced_stores::ReclaimingDisk;
+use crate::snapshot::replaced_stores::{REMOVAL_NOTE, ReclaimingDisk};
 use crate::snapshot::segments::ReceivedSegments;
 use crate::snapshot::validation::{
     DatabaseSummary, InvalidRecord, check_revision, check_row, is_valid_number,
@@ -214,7 +214,7 @@ impl<R: Reader> Import<R> {
 
 /// Creates the revision log from the database `file`, or from the segments that it lists. Blocks
 /// until that is done. `recorded` is the membership in the raft log, and corrects a database. The
-/// notes describe the corrections.
+/// notes describe the corrections, and what had to make room.
 pub(crate) fn import<D: Disk, R: Reader>(
     disk: &mut D,
     reader: &R,
@@ -222,8 +222,21 @@ pub(crate) fn import<D: Disk, R: Reader>(
     file: &FileName,
     recorded: &RecordedMembership,
 ) -> Result<(RevisionLog<R>, Vec<Note>), BootError> {
-    let disk = &mut ReclaimingDisk { disk, config };
+    let mut disk = ReclaimingDisk { disk, config, removed: Vec::new() };
+    let (log, mut notes) = create_log(&mut disk, reader, config, file, recorded)?;
 
+    let note_removal = |dir: &FileName| (REMOVAL_NOTE, vec![("dir", dir.to_string())]);
+    notes.extend(disk.removed.iter().map(note_removal));
+    Ok((log, notes))
+}
+
+fn create_log<D: Disk, R: Reader>(
+    disk: &mut D,
+    reader: &R,
+    config: &Config,
+    file: &FileName,
+    recorded: &RecordedMembership,
+) -> Result<(RevisionLog<R>, Vec<Note>), BootError> {
     if let Some(segments) = ReceivedSegments::open(reader, config, file)? {
         return Ok((segments.install(disk, config)?, Vec::new()));
     }

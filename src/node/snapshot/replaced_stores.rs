@@ -6,6 +6,10 @@ use norn_storage::{
 };
 
 use crate::config::Config;
+use crate::marker::write_marker;
+
+pub(crate) const REMOVAL_NOTE: &str =
+    "removing a replaced store from quarantine, because the disk has little space";
 
 const NAME: &str = "replaced-rev";
 /// The stores stay while this many times their size is free.
@@ -14,7 +18,12 @@ const FREE_SPACE_FACTOR: u64 = 4;
 /// Moves the store into quarantine, and returns its new name. `None` if the disk has no space for
 /// that.
 pub(crate) fn keep<D: Disk>(disk: &mut D, config: &Config) -> Result<Option<FileName>, DiskError> {
-    match quarantine::move_into_as(disk, &config.quarantine_dir(), &config.rev_dir, NAME) {
+    // Without the marker, a recovery would take the store for an earlier state of the other side.
+    let kept = write_marker(disk, config.replaced_marker(), "").and_then(|()| {
+        quarantine::move_into_as(disk, &config.quarantine_dir(), &config.rev_dir, NAME)
+    });
+
+    match kept {
         Err(DiskError::NoSpace { .. }) => Ok(None),
         moved => moved.map(Some),
     }
@@ -41,9 +50,13 @@ pub(crate) fn list(disk: &impl DiskRead, config: &Config) -> Result<Vec<Replaced
     Ok(stores)
 }
 
+pub(crate) fn total_bytes(stores: &[ReplacedStore]) -> u64 {
+    stores.iter().map(|store| store.bytes).sum()
+}
+
 /// The store that must go next, if the disk has only `free` bytes left.
 pub(crate) fn first_to_remove(stores: Vec<ReplacedStore>, free: u64) -> Option<ReplacedStore> {
-    let bytes: u64 = stores.iter().map(|store| store.bytes).sum();
+    let bytes = total_bytes(&stores);
 
     stores.into_iter().next().filter(|_| free < FREE_SPACE_FACTOR * bytes)
 }
@@ -52,6 +65,7 @@ pub(crate) fn first_to_remove(stores: Vec<ReplacedStore>, free: u64) -> Option<R
 pub(crate) struct ReclaimingDisk<'a, D> {
     pub(crate) disk: &'a mut D,
     pub(crate) config: &'a Config,
+    pub(crate) removed: Vec<FileName>,
 }
 
 impl<D: Disk> DiskRead for ReclaimingDisk<'_, D> {
@@ -80,6 +94,7 @@ impl<D: Disk> Disk for ReclaimingDisk<'_, D> {
                 return result;
             };
             oldest.removal.iter().try_for_each(|op| self.disk.execute(op))?;
+            self.removed.push(oldest.dir);
         }
     }
 
@@ -127,7 +142,7 @@ mod tests {
         let mut disk = disk_with_kept_stores(&config);
         disk.limit_bytes(Some(3_500));
 
-        let mut disk = ReclaimingDisk { disk: &mut disk, config: &config };
+        let mut disk = ReclaimingDisk { disk: &mut disk, config: &config, removed: Vec::new() };
         let kept = |disk: &ReclaimingDisk<MemDisk>| disk.list(&config.quarantine_dir()).unwrap();
 
         write(&mut disk, &config.rev_dir, 1_200).unwrap();
@@ -135,6 +150,7 @@ mod tests {
 
         assert!(matches!(write(&mut disk, &config.rev_dir, 3_000), Err(DiskError::NoSpace { .. })));
         assert_eq!(kept(&disk), ["contradicted-1-rev"]);
+        assert_eq!(disk.removed.len(), 2);
     }
 
     #[test]

@@ -21,6 +21,7 @@ pub(crate) enum DropReason {
     ProposalBacklog,
     SnapshotBacklog,
     OtherLog,
+    BeyondLog,
 }
 
 impl DropReason {
@@ -42,6 +43,11 @@ impl DropReason {
                 "the sender's log has another origin, although its cluster ID is the same: members \
                  that lost their data, or were restored, have started a second cluster. Decide \
                  which side's data to keep, and replace the members of the other"
+            }
+            DropReason::BeyondLog => {
+                "the sender has committed entries that this leader lacks, as after a rollback of \
+                 disks. Replace no member: stop all, and pass their data directories to nornutl \
+                 recover"
             }
         }
     }

@@ -30,7 +30,7 @@ pub(super) struct Contents {
     pub(super) lost_revisions: Vec<RangeInclusive<i64>>,
     /// The target and the timeline, if it is a continuous backup.
     pub(super) timeline: Option<(String, u32)>,
-    /// Whether its cluster is known to have two histories, as after a rollback.
+    /// Whether its cluster has or may have two histories, as after a rollback.
     pub(super) has_diverged: bool,
 }
 

@@ -310,7 +310,9 @@ fn read_history_of_damaged(paths: &DataDirPaths, contents: &mut Contents) {
     let config = Config::offline();
 
     contents.terms = salvage_terms(&disk, &config);
-    contents.has_diverged |= matches!(disk.len(&config.contradicted_marker()), Ok(Some(_)));
+
+    let markers = [config.contradicted_marker(), config.replaced_marker()];
+    contents.has_diverged |= markers.iter().any(|marker| matches!(disk.len(marker), Ok(Some(_))));
 }
 
 /// Reads what a member knows to be committed.

@@ -162,7 +162,11 @@ fn store_whose_records_a_snapshot_contradicts_is_kept() {
     let kept = data_dir.join("member/quarantine/contradicted-1-rev");
     site.shell.sh(&format!("grep -rqa only-on-n3 {}", kept.display()));
 
-    // This is the runbook's step.
+    assert_recovery_needs_a_choice(&mut site, &kept);
+}
+
+/// Follows the runbook with a store from the quarantine.
+fn assert_recovery_needs_a_choice(site: &mut Site, kept: &std::path::Path) {
     site.kill_hosts(0..3);
     site.shell.sh(&format!(
         "mkdir -p other-side/member && cp -a {} other-side/member/rev",
@@ -187,8 +191,10 @@ fn store_that_a_snapshot_does_not_provably_continue_is_kept() {
         .server
         .wait_log("no record of the terms shows that the leader's snapshot continues");
 
-    let quarantine = data_dir.join("member/quarantine");
-    site.shell.sh(&format!("grep -rqa only-on-n3 {}/*-replaced-rev", quarantine.display()));
+    let kept = data_dir.join("member/quarantine/*-replaced-rev");
+    site.shell.sh(&format!("grep -rqa only-on-n3 {}", kept.display()));
+
+    assert_recovery_needs_a_choice(&mut site, &kept);
 }
 
 #[test]

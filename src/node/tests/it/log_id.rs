@@ -1,7 +1,8 @@
 //! Logs with different origins under one cluster ID, as after two of three members have lost their
 //! disks and bootstrapped again.
 
-use norn_node::{Config, NodeEvent};
+use norn_node::{Config, NodeEvent, NodeInput};
+use norn_raft::{Message, MessageKind, NodeId};
 use norn_storage::MemDisk;
 
 use crate::world::TestCluster;
@@ -166,4 +167,21 @@ fn member_with_an_uncommitted_first_request_and_a_higher_term_completes_a_quorum
     world.run(20_000);
     assert_eq!(world.leader(), Some(third));
     world.put(first, "k", "v");
+}
+
+/// This is how a member of etcd responds to a leader that lacks its committed entries.
+#[test]
+fn acknowledgement_beyond_the_leaders_log_is_reported() {
+    let mut world = TestCluster::new(3, |_| {});
+    let leader = world.run_until_serving();
+    let follower = *world.nodes.keys().find(|id| **id != leader).unwrap();
+
+    let raft = world.node(leader).raft();
+    let response = Message::new(MessageKind::AppResp, NodeId(leader));
+    let index = raft.last_index().next();
+    let message = Message { from: NodeId(follower), term: raft.term(), index, ..response };
+
+    world.input(leader, NodeInput::Message(message));
+    let drops = world.logged(leader, "dropped a raft message");
+    assert!(drops.iter().any(|drop| drop["reason"].contains("this leader lacks")), "{drops:?}");
 }
