@@ -5,7 +5,7 @@
 //!   [. . c d]  [e f g h]  [i j]      the first and the last block may be short, those between are full
 //! ```
 
-use std::collections::{VecDeque, vec_deque};
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use norn_knobs::Knob;
@@ -19,11 +19,14 @@ pub(crate) struct BlockDeque<T> {
     /// Blocks in order. No block is empty.
     blocks: VecDeque<VecDeque<T>>,
     len: usize,
+    /// An emptied block, for reuse. The unstable log becomes empty after nearly every write.
+    #[serde(skip, default = "VecDeque::new")]
+    spare: VecDeque<T>,
 }
 
 impl<T> Default for BlockDeque<T> {
     fn default() -> BlockDeque<T> {
-        BlockDeque { blocks: VecDeque::new(), len: 0 }
+        BlockDeque { blocks: VecDeque::new(), len: 0, spare: VecDeque::new() }
     }
 }
 
@@ -36,17 +39,29 @@ impl<T> BlockDeque<T> {
         self.len == 0
     }
 
+    #[inline]
     pub(crate) fn get(&self, index: usize) -> Option<&T> {
-        let (block, offset) = self.locate(index);
-        self.blocks.get(block)?.get(offset)
+        let (block, offset) = self.locate(index)?;
+        block.get(offset)
     }
 
-    /// The block index and the offset in that block of element `index`.
-    fn locate(&self, index: usize) -> (usize, usize) {
-        let first = self.blocks.front().map_or(0, VecDeque::len);
-        match index.checked_sub(first) {
-            Some(later) => (1 + later / BLOCK_LEN.get(), later % BLOCK_LEN.get()),
-            None => (0, index),
+    /// The block of element `index`, and the offset in that block.
+    #[inline]
+    fn locate(&self, index: usize) -> Option<(&VecDeque<T>, usize)> {
+        // Nearly all elements that are asked for are near the end.
+        let last = self.blocks.back()?;
+        match index.checked_sub(self.len - last.len()) {
+            Some(offset) => Some((last, offset)),
+            None => Some(self.locate_from_front(index)),
+        }
+    }
+
+    fn locate_from_front(&self, index: usize) -> (&VecDeque<T>, usize) {
+        let first = &self.blocks[0];
+
+        match index.checked_sub(first.len()) {
+            Some(later) => (&self.blocks[1 + later / BLOCK_LEN.get()], later % BLOCK_LEN.get()),
+            None => (first, index),
         }
     }
 
@@ -56,15 +71,53 @@ impl<T> BlockDeque<T> {
 
     /// # Panics
     /// If the queue has fewer elements.
-    pub(crate) fn range(&self, range: Range<usize>) -> impl ExactSizeIterator<Item = &T> {
+    pub(crate) fn range(&self, range: Range<usize>) -> impl Iterator<Item = &T> {
+        self.slices(range).flatten()
+    }
+
+    /// The elements of a range as consecutive slices, over which a loop is much faster.
+    ///
+    /// # Panics
+    /// If the queue has fewer elements.
+    pub(crate) fn slices(&self, range: Range<usize>) -> impl Iterator<Item = &[T]> {
         assert!(range.end <= self.len, "{range:?} of {}", self.len);
 
-        let (block, offset) = self.locate(range.start);
-        let mut blocks = self.blocks.range(block.min(self.blocks.len())..);
-        let block =
-            blocks.next().map_or_else(vec_deque::Iter::default, |first| first.range(offset..));
+        let mut left = range;
+        std::iter::from_fn(move || {
+            if left.is_empty() {
+                return None;
+            }
 
-        Iter { block, blocks, left: range.len() }
+            let (block, offset) = self.locate(left.start)?;
+            let (front, back) = block.as_slices();
+            let rest = front.get(offset..).filter(|rest| !rest.is_empty());
+            let rest = rest.unwrap_or_else(|| &back[offset - front.len()..]);
+
+            let slice = &rest[..rest.len().min(left.len())];
+            left.start += slice.len();
+            Some(slice)
+        })
+    }
+
+    /// Adds elements at the end.
+    pub(crate) fn append(&mut self, mut elements: impl ExactSizeIterator<Item = T>) {
+        self.len += elements.len();
+
+        while elements.len() > 0 {
+            if self.blocks.back().is_none_or(|last| last.len() == BLOCK_LEN.get()) {
+                self.blocks.push_back(std::mem::take(&mut self.spare));
+            }
+
+            let last = self.blocks.back_mut().expect("there is a block with room");
+            let room = BLOCK_LEN.get() - last.len();
+            if elements.len() <= room {
+                last.extend(elements);
+                break;
+            }
+            last.extend(elements.by_ref().take(room));
+        }
+
+        self.assert_shape();
     }
 
     /// Drops all elements but the first `len`.
@@ -94,12 +147,14 @@ impl<T> BlockDeque<T> {
         let mut left = count;
         while left > 0 {
             let Some(first) = self.blocks.front_mut() else { return };
-            let dropped = left.min(first.len());
-            first.drain(..dropped);
-            if first.is_empty() {
-                self.blocks.pop_front();
+            if left < first.len() {
+                first.drain(..left);
+                break;
             }
-            left -= dropped;
+
+            left -= first.len();
+            first.clear();
+            self.spare = self.blocks.pop_front().expect("it has just been emptied");
         }
 
         self.len -= count;
@@ -138,50 +193,6 @@ impl<T> BlockDeque<T> {
     }
 }
 
-impl<T> Extend<T> for BlockDeque<T> {
-    fn extend<I: IntoIterator<Item = T>>(&mut self, elements: I) {
-        let mut elements = elements.into_iter().peekable();
-        while elements.peek().is_some() {
-            if self.blocks.back().is_none_or(|last| last.len() == BLOCK_LEN.get()) {
-                self.blocks.push_back(VecDeque::new());
-            }
-
-            let Some(last) = self.blocks.back_mut() else { return };
-            let before = last.len();
-            last.extend(elements.by_ref().take(BLOCK_LEN.get() - before));
-            self.len += last.len() - before;
-        }
-
-        self.assert_shape();
-    }
-}
-
-struct Iter<'a, T> {
-    block: vec_deque::Iter<'a, T>,
-    blocks: vec_deque::Iter<'a, VecDeque<T>>,
-    left: usize,
-}
-
-impl<'a, T> Iterator for Iter<'a, T> {
-    type Item = &'a T;
-
-    fn next(&mut self) -> Option<&'a T> {
-        self.left = self.left.checked_sub(1)?;
-        loop {
-            match self.block.next() {
-                Some(element) => return Some(element),
-                None => self.block = self.blocks.next()?.iter(),
-            }
-        }
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
-    }
-}
-
-impl<T> ExactSizeIterator for Iter<'_, T> {}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -219,7 +230,7 @@ mod tests {
             for op in ops {
                 match op {
                     Op::Extend(count) => {
-                        blocks.extend(next..next + count as u64);
+                        blocks.append((0..count).map(|offset| next + offset as u64));
                         model.extend(next..next + count as u64);
                         next += count as u64;
                     }
@@ -247,7 +258,6 @@ mod tests {
                 prop_assert!(blocks.range(0..model.len()).eq(model.iter()));
                 let from = probe.min(model.len());
                 let tail = blocks.range(from..model.len());
-                prop_assert_eq!(tail.len(), model.len() - from);
                 prop_assert!(tail.eq(model.range(from..)));
 
                 let pivot = model.get(from).copied().unwrap_or(next);

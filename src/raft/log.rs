@@ -84,10 +84,11 @@ impl Log {
             return Ok(term);
         }
 
-        if index.next() < self.first_index() {
+        // The storage keeps what a snapshot or a conflict has replaced until that is durable.
+        if self.unstable.first_index().is_some_and(|first| index < first) {
             return Err(StorageError::Compacted);
         }
-        if index > self.last_index() {
+        if self.unstable.last_index().is_some_and(|last| index > last) {
             return Err(StorageError::Unavailable);
         }
 
@@ -242,12 +243,13 @@ impl Log {
     /// Leader: commits up to `index` if that entry is of its own `term` (thesis section 3.6.2).
     /// Returns whether the commit index has advanced.
     pub(crate) fn maybe_commit(&mut self, index: Index, term: Term) -> bool {
+        if index <= self.committed {
+            return false;
+        }
+
         let is_own = self.matches(index, term);
-        sometimes!(
-            "a quorum has an uncommitted entry of an earlier term",
-            index > self.committed && !is_own
-        );
-        if index <= self.committed || !is_own {
+        if !is_own {
+            sometimes!("a quorum has an uncommitted entry of an earlier term");
             return false;
         }
 
@@ -294,7 +296,7 @@ impl Log {
 
         if high > offset {
             let stable_count = out.len();
-            let rest = self.unstable.range(low.max(offset), high);
+            let rest = self.unstable.slices(low.max(offset), high);
             let added = storage::take_limited(rest, bytes_max - bytes, &mut out);
             if stable_count > 0 && added > bytes_max - bytes {
                 // Only the first entry of the whole result may exceed the limit.

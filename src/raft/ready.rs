@@ -1,7 +1,7 @@
 //! Work that a node hands to the application, and what the node does once it is done.
 
 use crate::message::{Message, MessageKind};
-use crate::types::{Entry, HardState, Index, NodeId, ReadState, Snapshot, SoftState};
+use crate::types::{Entry, HardState, Index, NodeId, ReadState, Snapshot, SoftState, Term};
 
 /// Work for the application, taken with [`crate::RawNode::ready`].
 ///
@@ -42,10 +42,32 @@ impl Ready {
 /// Sync mode: the work that `advance` has to do for the outstanding Ready.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OutstandingReady {
-    /// The node's own votes and append acknowledgements. They count only once the Ready is durable.
-    pub(crate) self_messages: Vec<Message>,
-    pub(crate) append_response: Option<Message>,
+    pub(crate) append: Option<PendingAppend>,
     pub(crate) applied: Option<AppliedBatch>,
+}
+
+/// What is durable once the write of a Ready is done.
+#[derive(Clone, Debug)]
+pub(crate) struct PendingAppend {
+    /// The term lets us recognize a late response. In a later term, leaders may have replaced the
+    /// entries and then restored them, so the same index and term do not prove that the newest
+    /// write is complete.
+    pub(crate) term: Term,
+    /// The last entry of the log, not of this Ready, or zeros if no entry is unstable. The response
+    /// then also covers earlier writes, whose responses are ignored if their term is old.
+    pub(crate) last: (Index, Term),
+    pub(crate) snapshot: Option<Box<Snapshot>>,
+}
+
+impl PendingAppend {
+    /// The response that the append thread delivers to the node `id`.
+    pub(crate) fn into_response(self, id: NodeId) -> Message {
+        let PendingAppend { term, last: (index, log_term), snapshot } = self;
+        let from = NodeId::LOCAL_APPEND_THREAD;
+
+        let response = Message::new(MessageKind::StorageAppendResp, id);
+        Message { from, term, index, log_term, snapshot, ..response }
+    }
 }
 
 /// The last index and the sizes of a batch of committed entries.

@@ -147,7 +147,7 @@ impl MemStorage {
 
         let from = low.distance_from(self.first_index());
         let to = high.distance_from(self.first_index());
-        Ok(take_limited(self.entries.range(from..to), bytes_max, out))
+        Ok(take_limited(self.entries.slices(from..to), bytes_max, out))
     }
 
     /// Adds durable entries. They replace everything from their first index on. Entries that are
@@ -155,6 +155,7 @@ impl MemStorage {
     ///
     /// # Panics
     /// If the entries would leave a gap, which means that the application lost a write.
+    #[inline]
     pub fn append(&mut self, mut entries: Vec<Entry>) {
         let Some(first) = entries.first() else { return };
         let mut first = first.index;
@@ -175,15 +176,17 @@ impl MemStorage {
 
         // Cut off the entries that are replaced.
         let kept = first.distance_from(self.first_index());
-        self.entries.truncate(kept);
-        self.ends.truncate(kept);
+        if kept < self.entries.len() {
+            self.entries.truncate(kept);
+            self.ends.truncate(kept);
+        }
 
         let mut end = self.ends.last().copied().unwrap_or(self.base_end);
-        self.ends.extend(entries.iter().map(|entry| {
+        self.ends.append(entries.iter().map(|entry| {
             end += entry.data.len() as u64;
             end
         }));
-        self.entries.extend(entries);
+        self.entries.append(entries.into_iter());
         assert_eq!(self.ends.len(), self.entries.len(), "each entry has an end");
     }
 
@@ -315,23 +318,29 @@ impl MemStorage {
 /// Clones entries into `out` until the next one would exceed `bytes_max` encoded bytes. The first
 /// entry is always taken. Returns the encoded size of the entries taken.
 pub(crate) fn take_limited<'a>(
-    entries: impl ExactSizeIterator<Item = &'a Entry>,
+    slices: impl Iterator<Item = &'a [Entry]>,
     bytes_max: u64,
     out: &mut Vec<Entry>,
 ) -> u64 {
-    // `u64::MAX` means no limit, so all entries will be taken.
-    if bytes_max == u64::MAX {
-        out.reserve(entries.len());
-    }
-
     let mut bytes = 0u64;
-    for (i, entry) in entries.enumerate() {
-        let total = bytes.saturating_add(codec::entry_len(entry) as u64);
-        if i > 0 && total > bytes_max {
+
+    for slice in slices {
+        let mut count = 0;
+        for entry in slice {
+            // No entry has the size 0, so that total means that this is the first.
+            let total = bytes.saturating_add(codec::entry_len(entry) as u64);
+            if bytes > 0 && total > bytes_max {
+                break;
+            }
+
+            bytes = total;
+            count += 1;
+        }
+
+        out.extend_from_slice(&slice[..count]);
+        if count < slice.len() {
             break;
         }
-        bytes = total;
-        out.push(entry.clone());
     }
 
     bytes

@@ -85,13 +85,18 @@ impl Unstable {
     }
 
     /// Entries `low..high`, all of which must be unstable.
-    pub(crate) fn range(&self, low: Index, high: Index) -> impl ExactSizeIterator<Item = &Entry> {
-        self.entries.range(low.distance_from(self.offset)..high.distance_from(self.offset))
+    pub(crate) fn slices(&self, low: Index, high: Index) -> impl Iterator<Item = &[Entry]> {
+        self.entries.slices(low.distance_from(self.offset)..high.distance_from(self.offset))
     }
 
     /// Copies of the entries that have not been handed to storage yet.
     pub(crate) fn next_entries(&self) -> Vec<Entry> {
-        self.range(self.offset_in_progress, self.end()).cloned().collect()
+        let mut entries = Vec::with_capacity(self.end().distance_from(self.offset_in_progress));
+
+        for slice in self.slices(self.offset_in_progress, self.end()) {
+            entries.extend_from_slice(slice);
+        }
+        entries
     }
 
     pub(crate) fn has_next_entries(&self) -> bool {
@@ -189,7 +194,7 @@ impl Unstable {
         }
 
         assert!(from == self.end(), "append at {from} to a log that ends before {}", self.end());
-        self.entries.extend(entries);
+        self.entries.append(entries.into_iter());
         self.assert_order();
     }
 
