@@ -331,13 +331,15 @@ pub(crate) fn list<R: Reader>(
 ) -> Result<Dispatch, Error> {
     decode::<pb::LeaseLeasesRequest>(body)?;
     let caller = state.caller(turn)?;
-    for id in state.lessor.ids() {
-        state.check_lease(&caller, Access::Read, LeaseId(id))?;
+
+    let ids = state.lessor.ids();
+    for id in &ids {
+        state.check_lease(&caller, Access::Read, LeaseId(*id))?;
     }
 
     let mut writer = Writer::default();
     writer.header(&state.header());
-    for id in state.lessor.ids() {
+    for id in ids {
         writer.nested(2, |writer| writer.int(1, id));
     }
     Ok(Dispatch::Respond(writer.finish()))

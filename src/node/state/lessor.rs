@@ -364,11 +364,13 @@ impl Lessor {
 
     /// Ids of all leases: on the leader by time left, elsewhere by id.
     pub fn ids(&self) -> Vec<i64> {
-        let mut ids: Vec<i64> = self.leases.keys().copied().collect();
+        let mut leases: Vec<_> =
+            self.leases.iter().map(|(id, lease)| (lease.expires, *id)).collect();
         if self.is_primary {
-            ids.sort_by_key(|id| self.leases[id].expires);
+            leases.sort_unstable();
         }
-        ids
+
+        leases.into_iter().map(|(_, id)| id).collect()
     }
 
     /// Calls `add` with a name and a description for each lease and attached key, so that two
