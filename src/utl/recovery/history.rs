@@ -1,6 +1,6 @@
 //! The writes that a copy holds, in a form that can be compared with those of another.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::ControlFlow;
 
@@ -143,18 +143,27 @@ impl History {
         let first_record = self.records.iter().find(is_missing).map(|record| record.revision.main);
 
         let keys = self.current.iter();
-        let of_keys = keys.filter_map(|(key, own)| self.first_missing_put(*key, *own, other));
+        let of_keys = keys.filter_map(|(key, own)| self.missing_last_put(*key, *own, other));
 
-        of_keys.chain(first_record).chain(self.hidden_deletion_in(other)).min()
+        let others =
+            [first_record, self.first_missing_creation(other), self.hidden_deletion_in(other)];
+        of_keys.chain(others.into_iter().flatten()).min()
     }
 
-    /// The revision of a current key's first or last put, if `other` cannot have had that put.
-    fn first_missing_put(&self, key: KeyHash, own: Generation, other: &History) -> Option<i64> {
-        let has_creation = || other.at(own.created).any(|theirs| theirs.key == key);
-        if own.created > other.compacted && !has_creation() {
-            return Some(own.created);
-        }
+    /// The first revision that has created a current key, and in which `other` has not written it.
+    fn first_missing_creation(&self, other: &History) -> Option<i64> {
+        let creations = self.current.iter().map(|(key, own)| (own.created, *key));
+        let mut missing: HashSet<_> =
+            creations.filter(|(created, _)| *created > other.compacted).collect();
 
+        for record in &other.records {
+            missing.remove(&(record.revision.main, record.key));
+        }
+        missing.into_iter().map(|(created, _)| created).min()
+    }
+
+    /// The revision of a current key's last put, if `other` cannot have had that put.
+    fn missing_last_put(&self, key: KeyHash, own: Generation, other: &History) -> Option<i64> {
         // Each later put takes a revision of its own, and raises the version by one.
         let theirs = other.current.get(&key).filter(|theirs| theirs.created == own.created)?;
         let changed = self.last_changed[&key];
@@ -185,12 +194,6 @@ impl History {
             self.last_changed.get(&record.key).is_some_and(|last| *last < revision);
 
         revision <= self.compacted && (self.has_gaps || !has_older_value)
-    }
-
-    /// The records of one revision.
-    fn at(&self, revision: i64) -> impl Iterator<Item = &Record> {
-        let first = self.records.partition_point(|record| record.revision.main < revision);
-        self.records[first..].iter().take_while(move |record| record.revision.main == revision)
     }
 
     fn has(&self, record: &Record) -> bool {
