@@ -9,6 +9,7 @@ use norn_command::exit::{CommandError, CommandResult, bad_args};
 use norn_command::stdin::read_password;
 use norn_proto::{etcdserverpb as pb, mvccpb};
 use pb::request_op::Request;
+use prost::Message as _;
 
 use crate::connect::{self, CallFailure, Config};
 use crate::context::Context;
@@ -20,6 +21,9 @@ const PAGE: i64 = 1000;
 /// Maximum number of keys per transaction of the initial copy: the default limit of servers. In
 /// etcdctl, a high `--max-txn-ops` cannot make this copy fail either.
 const COPY_BATCH_MAX: usize = 128;
+/// Maximum number of bytes in such a transaction, unless it has only one key. It is far below the
+/// default limit of a request, because the destination's may be lower.
+const COPY_BATCH_BYTES_MAX: usize = 256 << 10;
 /// Time between two reports of the number of keys.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -148,14 +152,28 @@ impl Mirror {
                 revision = reply.header.map_or(0, |header| header.revision);
             }
 
-            for kvs in reply.kvs.chunks(COPY_BATCH_MAX) {
-                self.write(kvs.iter().map(|kv| self.put_op(kv)).collect()).await?;
-            }
+            self.copy_page(&reply.kvs).await?;
             match reply.kvs.last() {
                 Some(last) if reply.more => key = [&last.key[..], b"\0"].concat().into(),
                 _ => return Ok(revision),
             }
         }
+    }
+
+    async fn copy_page(&self, kvs: &[mvccpb::KeyValue]) -> CommandResult {
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+
+        for op in kvs.iter().map(|kv| self.put_op(kv)) {
+            if batch.len() == COPY_BATCH_MAX || bytes + op.encoded_len() > COPY_BATCH_BYTES_MAX {
+                self.write(std::mem::take(&mut batch)).await?;
+                bytes = 0;
+            }
+
+            bytes += op.encoded_len();
+            batch.push(op);
+        }
+        self.write(batch).await
     }
 
     fn destination_key(&self, key: &Bytes) -> Bytes {

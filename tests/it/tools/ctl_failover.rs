@@ -177,6 +177,26 @@ fn a_mirror_and_a_lock_outlive_their_tokens() {
 }
 
 #[test]
+fn mirror_copies_more_than_one_request_can_carry() {
+    let [original, copy] = [(); 2].map(|()| Server::start());
+    let ctl = |server: &Server| nornctl(&[server.client_url()]);
+
+    let value = "v".repeat(100_000);
+    for key in 0..20 {
+        run(ctl(&original).args(["put", &key.to_string(), &value]), TIMEOUT).ok();
+    }
+
+    let mut mirror =
+        BackgroundCommand::spawn(ctl(&original).args(["make-mirror", &copy.client_address()]));
+    until("the copy", TIMEOUT, || {
+        assert!(!mirror.has_exited());
+
+        let keys = run(ctl(&copy).args(["get", "", "--prefix", "--keys-only"]), TIMEOUT).ok();
+        (keys.split_whitespace().count() == 20).then_some(())
+    });
+}
+
+#[test]
 fn watch_without_leader_exits_with_reason() {
     let mut cluster = Cluster::start(3);
     let endpoints = [cluster.servers[0].client_url()];
