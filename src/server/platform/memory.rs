@@ -3,6 +3,8 @@
 use std::fs::read_to_string;
 use std::path::Path;
 
+const INHERITED_LIMIT: &str = "hierarchical_memory_limit ";
+
 /// The least of the machine's memory and the limits of the process's cgroups, in bytes. `None` if
 /// none is known.
 pub(crate) fn memory_limit() -> Option<u64> {
@@ -31,6 +33,12 @@ fn limit_under(root: &Path) -> Option<u64> {
         for group in Path::new(group).ancestors() {
             let file = |name| read(&format!("{mount}{}/{name}", group.display()));
             limits.extend(files.iter().filter_map(|name| file(name).trim().parse::<u64>().ok()));
+
+            // With cgroup v1, this also has the limits of ancestors that a container cannot see.
+            let statistics = file(&"memory.stat");
+            let inherited =
+                statistics.lines().filter_map(|line| line.strip_prefix(INHERITED_LIMIT));
+            limits.extend(inherited.filter_map(|bytes| bytes.parse::<u64>().ok()));
         }
     }
 
@@ -66,5 +74,8 @@ mod tests {
         let legacy = ("proc/self/cgroup", "5:cpu,cpuacct:/x\n4:memory:/docker/b\n");
         let container = ("sys/fs/cgroup/memory/memory.limit_in_bytes", "2000\n");
         assert_eq!(limit(&[machine, legacy, container]), Some(2_000));
+
+        let task = ("sys/fs/cgroup/memory/memory.stat", "rss 1\nhierarchical_memory_limit 1500\n");
+        assert_eq!(limit(&[machine, legacy, container, task]), Some(1_500));
     }
 }
