@@ -422,7 +422,11 @@ impl Watchers {
             if now < state.progress_due {
                 continue;
             }
-            state.progress_due = now + state.progress_every_ms;
+
+            // Counting from now would add each tick's delay to the interval.
+            let late_ms = now.since(state.progress_due) % state.progress_every_ms.max(1);
+            state.progress_due = now + (state.progress_every_ms - late_ms);
+
             let has_capacity = state.responses.has_capacity(&self.outbox);
 
             for (id, watcher) in &mut state.watchers {
