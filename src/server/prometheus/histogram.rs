@@ -12,6 +12,8 @@ pub struct Histogram {
     /// Number of all values, including those above the last bound.
     count: AtomicU64,
     sum_ns: AtomicU64,
+    /// The sum of filled values, such as TTLs, which can be too large for nanoseconds.
+    sum_seconds: AtomicU64,
 }
 
 /// A snapshot of a histogram.
@@ -31,7 +33,9 @@ impl Histogram {
 
     pub fn new(bounds: Vec<f64>) -> Histogram {
         let counts = bounds.iter().map(|_| AtomicU64::new(0)).collect();
-        Histogram { bounds, counts, count: AtomicU64::new(0), sum_ns: AtomicU64::new(0) }
+        let [count, sum_ns, sum_seconds] = [0; 3].map(AtomicU64::new);
+
+        Histogram { bounds, counts, count, sum_ns, sum_seconds }
     }
 
     /// Makes the bounds of etcd's disk metrics: from one millisecond to eight seconds.
@@ -72,14 +76,15 @@ impl Histogram {
             counter.store(*count, Ordering::Relaxed);
         }
         self.count.store(counts.iter().sum(), Ordering::Relaxed);
-        self.sum_ns.store(sum.saturating_mul(1_000_000_000), Ordering::Relaxed);
+        self.sum_seconds.store(sum, Ordering::Relaxed);
     }
 
     pub(crate) fn read(&self) -> HistogramSnapshot {
         HistogramSnapshot {
             counts: self.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect(),
             count: self.count.load(Ordering::Relaxed),
-            sum: self.sum_ns.load(Ordering::Relaxed) as f64 / 1e9,
+            sum: self.sum_seconds.load(Ordering::Relaxed) as f64
+                + self.sum_ns.load(Ordering::Relaxed) as f64 / 1e9,
         }
     }
 }
@@ -96,5 +101,13 @@ mod tests {
         }
         let read = histogram.read();
         assert_eq!((read.counts, read.count, read.sum), (vec![1, 1, 1], 4, 0.015));
+    }
+
+    #[test]
+    fn sum_of_long_leases_has_no_ceiling() {
+        let histogram = Histogram::exponential(1.0, 2.0, 1);
+        histogram.fill(&[0, 10], 90_000_000_000);
+
+        assert_eq!(histogram.read().sum.to_string(), "90000000000");
     }
 }
