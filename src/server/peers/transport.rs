@@ -235,6 +235,13 @@ impl Transport {
         self.peers.borrow().get(&id).map(|peer| peer.urls.clone()).unwrap_or_default()
     }
 
+    /// Attempts to reach a peer go through its registered URLs in turn.
+    fn url_for_attempt(&self, id: u64, attempt: usize) -> Option<String> {
+        let urls = self.registered_urls(id);
+
+        urls.get(attempt.checked_rem(urls.len())?).cloned()
+    }
+
     pub(crate) fn set_members(
         self: &Rc<Self>,
         local: &Rc<impl LocalMember + 'static>,
@@ -252,22 +259,16 @@ impl Transport {
             .borrow_mut()
             .retain(|id, _| !wanted.contains_key(id) && !self.is_removed(*id));
 
-        // Dropping a peer stops its tasks. A peer whose URLs have changed is started again below.
-        let is_unchanged = |urls: &Vec<String>, peer: &Peer| *urls == peer.urls;
-        peers.retain(|id, peer| wanted.get(id).is_some_and(|urls| is_unchanged(urls, peer)));
+        // Dropping a peer stops its tasks. New URLs matter only for the next connection.
+        peers.retain(|id, _| wanted.contains_key(id));
 
         for (id, urls) in wanted {
-            peers.entry(id).or_insert_with(|| self.start_peer(local, id, urls));
+            peers.entry(id).or_insert_with(|| self.start_peer(local, id)).urls = urls;
         }
     }
 
     /// Starts the tasks that read a member's two streams, and the task that probes the member.
-    fn start_peer(
-        self: &Rc<Self>,
-        local: &Rc<impl LocalMember + 'static>,
-        id: u64,
-        urls: Vec<String>,
-    ) -> Peer {
+    fn start_peer(self: &Rc<Self>, local: &Rc<impl LocalMember + 'static>, id: u64) -> Peer {
         let live_streams = Rc::new(Cell::new(0));
         let mut readers = Vec::new();
         for kind in [StreamKind::MsgApp, StreamKind::Message] {
@@ -275,16 +276,15 @@ impl Transport {
                 transport: Rc::clone(self),
                 local: Rc::clone(local),
                 peer: id,
-                urls: urls.clone(),
                 kind,
                 live_streams: Rc::clone(&live_streams),
             };
             readers.push(task::spawn_local(reader.run()));
         }
-        readers.push(task::spawn_local(Rc::clone(self).probe(Rc::clone(local), id, urls.clone())));
+        readers.push(task::spawn_local(Rc::clone(self).probe(Rc::clone(local), id)));
 
         Peer {
-            urls,
+            urls: Vec::new(),
             announced_urls: Vec::new(),
             writers: BTreeMap::new(),
             readers,
@@ -593,13 +593,15 @@ impl Transport {
 
     /// Probes a member for as long as it is a peer. Records the round-trip time, and compares the
     /// clocks.
-    async fn probe(self: Rc<Self>, local: Rc<impl LocalMember>, peer: u64, urls: Vec<String>) {
+    async fn probe(self: Rc<Self>, local: Rc<impl LocalMember>, peer: u64) {
         let drift = ClockDriftLog::new(peer);
 
-        for url in urls.iter().cycle() {
+        for attempt in 0.. {
             time::sleep(PROBE_INTERVAL).await;
+            let Some(url) = self.url_for_attempt(peer, attempt) else { continue };
+
             let began = Instant::now();
-            if let Ok((200, body)) = self.get(url, "/raft/probing").await {
+            if let Ok((200, body)) = self.get(&url, "/raft/probing").await {
                 self.metrics.record_round_trip(peer, began.elapsed());
                 drift.observe(local.log(), &body, time::unix(), began.elapsed());
             }

@@ -31,7 +31,6 @@ pub(super) struct StreamReader<L> {
     pub(super) transport: Rc<Transport>,
     pub(super) local: Rc<L>,
     pub(super) peer: u64,
-    pub(super) urls: Vec<String>,
     pub(super) kind: StreamKind,
     pub(super) live_streams: Rc<Cell<usize>>,
 }
@@ -50,13 +49,12 @@ impl<L: LocalMember> StreamReader<L> {
             // removed. The member learns that only from a new attempt, and its clients wait until
             // then.
             let mut pause = pin!(time::sleep(REDIAL_INTERVAL));
-            let url = self.urls.get(attempt % self.urls.len().max(1));
+            let url = self.transport.url_for_attempt(self.peer, attempt);
             attempt += 1;
-            if let Some(url) = url {
+            if let Some(url) = &url {
                 match self.open(url).await {
                     Ok(response) => {
                         let may_fail_over = response.headers().contains_key(FAST_FAILOVER);
-                        urls_left = may_fail_over.then_some(self.urls.len());
                         let runs_norn = response.headers().contains_key(NORN_VERSION);
                         self.local.enqueue(NodeInput::PeerRunsNorn { peer: self.peer, runs_norn });
                         self.log_stream(Level::Info, STREAM_ESTABLISHED, None);
@@ -66,6 +64,9 @@ impl<L: LocalMember> StreamReader<L> {
                         };
                         let text = "lost TCP streaming connection with remote peer";
                         self.log_stream(Level::Warn, text, Some(&error));
+
+                        let urls = self.transport.registered_urls(self.peer);
+                        urls_left = may_fail_over.then_some(urls.len());
                     }
                     Err(error) => {
                         self.log_dial_error(url, &error_chain(&*error));
