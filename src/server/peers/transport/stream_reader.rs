@@ -112,6 +112,12 @@ impl<L: LocalMember> StreamReader<L> {
         let cause = format!("{url} {error}");
         let Some(suppressed) = self.transport.dial_errors.count(&id, &cause) else { return };
 
+        // Programs that start etcd wait for this line, to tell that the lists of members differ.
+        if error == "cluster ID mismatch" {
+            let text = "request sent was ignored due to cluster ID mismatch";
+            self.local.log().line(Level::Error, None, text, &[("remote-peer-id", (&id).into())]);
+        }
+
         let suppressed = i64::try_from(suppressed).unwrap_or(i64::MAX);
         let fields = [
             ("remote-peer-id", (&id).into()),
