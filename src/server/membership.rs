@@ -27,7 +27,7 @@ pub(crate) use self::first_start::spawn_bootstrap_checks;
 use self::survey::{Membership, query_membership};
 use crate::config::MemberConfig;
 use crate::connections::dialer::{Dialer, RESPONSE_TIMEOUT};
-use crate::peers::transport::server_version;
+use crate::peers::transport::{error_chain, server_version};
 use crate::platform::runtime::time;
 
 /// Timeout for asking whether a downgrade is in progress. The leader must confirm with a quorum
@@ -231,9 +231,17 @@ async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<Start, Bootstrap
     own_urls(config)?;
 
     let mut mismatch = None;
+    let mut causes = Vec::new();
     for url in other_urls(config) {
-        let membership = query_membership(dialer, &url, RESPONSE_TIMEOUT).await;
-        let Some(Membership { cluster: cluster_id, members, .. }) = membership else { continue };
+        let Membership { cluster: cluster_id, members, .. } =
+            match query_membership(dialer, &url, RESPONSE_TIMEOUT).await {
+                Ok(membership) => membership,
+                Err(error) => {
+                    causes.push(format!("{url}: {}", error_chain(&*error)));
+                    continue;
+                }
+            };
+
         let member_id = match find_self(config, cluster_id, &members).await {
             Ok(id) => id,
             Err(error) => {
@@ -246,7 +254,7 @@ async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<Start, Bootstrap
         check_versions(&other_urls(config), dialer).await?;
         return Ok(Start::Join { cluster_id, member_id, members });
     }
-    Err(mismatch.unwrap_or(BootstrapError::ClusterUnreachable))
+    Err(mismatch.unwrap_or(BootstrapError::ClusterUnreachable { causes }))
 }
 
 /// The ID of this member in a cluster's list, which must match the flags.

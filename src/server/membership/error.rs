@@ -113,9 +113,10 @@ pub(crate) enum BootstrapError {
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from \
          the given URLs. With --initial-cluster-state=existing one of the other members in \
          --initial-cluster must be running. To bootstrap a new cluster, use \
-         --initial-cluster-state=new"
+         --initial-cluster-state=new{}",
+        causes.iter().flat_map(|cause| [". ", cause]).collect::<String>()
     )]
-    ClusterUnreachable,
+    ClusterUnreachable { causes: Vec<String> },
     #[error(
         "error validating peerURLs {{ClusterID:{cluster_id:x}}}: member count is unequal. {hint}"
     )]

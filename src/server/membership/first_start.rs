@@ -118,7 +118,7 @@ pub(super) async fn check_before_bootstrap(
     let own = identity(cluster, member);
 
     for url in &other_urls(config) {
-        let Some(membership) = query_membership(dialer, url, PRECHECK_TIMEOUT).await else {
+        let Ok(membership) = query_membership(dialer, url, PRECHECK_TIMEOUT).await else {
             continue;
         };
 
@@ -141,7 +141,7 @@ pub(super) async fn check_before_join(
     let own = identity(cluster, member);
 
     for url in &other_urls(config) {
-        let Some(membership) = query_membership(dialer, url, MEMBERS_TIMEOUT).await else {
+        let Ok(membership) = query_membership(dialer, url, MEMBERS_TIMEOUT).await else {
             continue;
         };
 
@@ -198,7 +198,7 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
         urls.extend(reported.borrow().get(&peer).into_iter().flatten().cloned());
         let Some(url) = urls.iter().nth(attempt % urls.len().max(1)) else { return };
 
-        let Some(membership) = query_membership(dialer, url, MEMBERS_TIMEOUT).await else {
+        let Ok(membership) = query_membership(dialer, url, MEMBERS_TIMEOUT).await else {
             time::sleep(RETRY_DELAY).await;
             continue;
         };

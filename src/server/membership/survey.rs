@@ -16,7 +16,7 @@ use norn_node::{Member, cluster_id, is_generated_member_id};
 use super::initial_state;
 use super::protocol::{self, Failure, MemberList, Origin, PeerError, Report, Sender};
 use crate::config::{AutoMode, MemberConfig};
-use crate::connections::dialer::{self, Dialer};
+use crate::connections::dialer::{self, DialError, Dialer};
 use crate::platform::runtime::time;
 
 /// How long a round waits for the other members once a leader has responded, if that is all that
@@ -265,6 +265,7 @@ impl<'a> Survey<'a> {
             time::timeout(PROBE_TIMEOUT, self.dialer.get(&error.url, "/downgrade/enabled"));
         let membership = query_membership(self.dialer, &error.url, PROBE_TIMEOUT);
         let (membership, barrier) = join(membership, barrier).await;
+        let membership = membership.ok();
         let has_leader = matches!(barrier, Ok(Ok((200, _))));
 
         let refused = || Directory::Refused { cause: error.to_string(), has_leader };
@@ -298,18 +299,22 @@ pub(super) struct Membership {
     pub(super) initial_state: Option<u64>,
 }
 
-/// Asks the server at `url`, which may run etcd, for its members. `None` if it does not tell.
+/// Asks the server at `url`, which may run etcd, for its members.
 pub(super) async fn query_membership(
     dialer: &Dialer,
     url: &str,
     timeout: Duration,
-) -> Option<Membership> {
+) -> Result<Membership, DialError> {
     let response = time::timeout(timeout, dialer.get_with_headers(url, "/members")).await;
-    let Ok(Ok((200, body, headers))) = response else { return None };
 
-    Some(Membership {
+    let (status, body, headers) = response??;
+    if status != 200 {
+        return Err(format!("status {status}").into());
+    }
+
+    Ok(Membership {
         cluster: dialer::cluster_id(&headers),
-        members: serde_json::from_slice(&body).ok()?,
+        members: serde_json::from_slice(&body)?,
         initial_state: initial_state::from_headers(&headers),
     })
 }
