@@ -66,25 +66,24 @@ pub(super) fn snapshot_name(timestamp: &str) -> String {
     format!("{SNAPSHOT_PREFIX}{}", minute.replace('T', "_").replace(':', "-"))
 }
 
-/// The snapshots to remove once `saved` is complete. That one stays even if the clock is behind.
+/// The files to remove once `saved` is complete: old snapshots, and what killed jobs have left.
+/// That one stays even if the clock is behind.
 pub(super) fn expired_snapshots(
     job: &SnapshotJob,
     saved: &Path,
     files: &dyn FileSystem,
 ) -> Vec<PathBuf> {
-    let mut older = BTreeSet::new();
-    for name in files.list(&job.dir) {
-        let path = job.dir.join(&name);
-        let name = name.to_string_lossy();
+    let is_own = |name: &OsString| name.to_string_lossy().starts_with(SNAPSHOT_PREFIX);
+    let paths = files.list(&job.dir).into_iter().filter(is_own).map(|name| job.dir.join(name));
+    let others = paths.filter(|path| path != saved && files.is_file(path));
 
-        // An incomplete file must not take the place of a snapshot in the history.
-        let is_snapshot = name.starts_with(SNAPSHOT_PREFIX) && !name.ends_with(".part");
-        if is_snapshot && path != saved && files.is_file(&path) {
-            older.insert(path);
-        }
-    }
+    // An incomplete file must not take the place of a snapshot in the history.
+    let (incomplete, complete): (BTreeSet<_>, BTreeSet<_>) =
+        others.partition(|path| path.extension().is_some_and(|extension| extension == "part"));
 
-    older.into_iter().rev().skip(job.history_limit).collect()
+    // A later job may still be writing its file.
+    let abandoned = incomplete.into_iter().filter(|path| path.as_path() < saved);
+    complete.into_iter().rev().skip(job.history_limit).chain(abandoned).collect()
 }
 
 fn own_url(variables: &Variables) -> String {

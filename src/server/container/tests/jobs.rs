@@ -100,6 +100,7 @@ fn backup_job_removes_only_its_oldest_snapshots() {
     assert_eq!(expired("", "db-4"), ["/snapshots/db-2", "/snapshots/db-1"].map(PathBuf::from));
     assert_eq!(expired("2", "db-1"), [PathBuf::from("/snapshots/db-2")]);
     assert!(expired("3", "db-4").is_empty());
+    assert_eq!(expired("4", "db-6"), [PathBuf::from("/snapshots/db-5.part")]);
 
     let negative = container.script("snapshot.sh").env("ETCD_SNAPSHOT_HISTORY_LIMIT=-1");
     negative.assert_refused("ETCD_SNAPSHOT_HISTORY_LIMIT is \"-1\"");
