@@ -92,6 +92,35 @@ impl Store {
         }
     }
 
+    /// Recovers a store from the records of its changes. `compacted` is its last
+    /// [`Store::compacted`], and that compaction runs again.
+    ///
+    /// # Errors
+    /// A record cannot be read, or is not a `KeyValue`.
+    pub fn from_values<V: Values>(values: &V, compacted: i64) -> Result<Store, Error<V::Error>> {
+        let mut index = KeyIndex::default();
+        let mut last = 0;
+        let mut corruption = None;
+
+        let mut visit = |revision: Revision, tombstone: bool, record: &Bytes| {
+            match KeyValue::decode(record) {
+                Ok(kv) => {
+                    index.restore(&kv.key, revision, tombstone, kv.create_revision, kv.version);
+                }
+                Err(error) => corruption = Some(error),
+            }
+
+            last = revision.main;
+            if corruption.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        values.scan(Revision::default(), i64::MAX, &mut visit).map_err(Error::Values)?;
+
+        match corruption {
+            Some(error) => Err(Error::Corrupt(error)),
+            None => Ok(Store::restore(index, last, -1, compacted)),
+        }
+    }
+
     /// Creates a store from an index that was rebuilt from the log. `finished` and `scheduled` are
     /// the last finished and the last accepted compaction, or -1. An interrupted compaction
     /// resumes. `last` is the log's last main revision.

@@ -5,6 +5,7 @@
 //! the state before the transaction; each operation sees the effects of earlier ones.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -255,6 +256,18 @@ pub enum ApplyError<V> {
     /// A read failed.
     Read(Error<V>),
 }
+
+impl<V: fmt::Display> fmt::Display for ApplyError<V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ApplyError::KeyNotFound => f.write_str("key not found"),
+            ApplyError::LeaseNotFound => f.write_str("requested lease not found"),
+            ApplyError::Read(error) => write!(f, "{error}"),
+        }
+    }
+}
+
+impl<V: fmt::Debug + fmt::Display> std::error::Error for ApplyError<V> {}
 
 impl<V> From<Error<V>> for ApplyError<V> {
     fn from(error: Error<V>) -> ApplyError<V> {

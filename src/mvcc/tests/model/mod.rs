@@ -476,15 +476,6 @@ impl StoreAndModel {
     pub fn restart(&mut self) {
         self.pending_scans.clear();
 
-        let mut index = norn_mvcc::KeyIndex::new();
-        let mut last = 1;
-        for (revision, (tombstone, record)) in &self.log.0 {
-            let kv = KeyValue::decode(record).unwrap();
-            index.restore(&kv.key, *revision, *tombstone, kv.create_revision, kv.version);
-            last = revision.main;
-        }
-
-        let compacted = self.model.compacted;
-        self.store = Store::restore(index, last, -1, compacted);
+        self.store = Store::from_values(&self.log, self.model.compacted).unwrap();
     }
 }
