@@ -15,6 +15,7 @@ use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalOptions, WalPositi
 use norn_storage::{Disk, DiskError, FileName};
 
 pub(crate) const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const WAL_DIR: &str = "wal";
 
 pub(crate) struct Replica {
     pub raft: RawNode,
@@ -31,21 +32,22 @@ pub(crate) struct Output {
 }
 
 impl Replica {
-    /// Starts from the WAL on `disk`, or creates one. `seed` randomizes the election timeout.
+    /// Creates a node's WAL. Do this once for an ID: a node that has lost its disk has forgotten
+    /// its votes and its entries.
+    pub(crate) fn create(disk: &mut impl Disk) -> Result<(), Box<dyn Error>> {
+        Wal::create(disk, FileName::new(WAL_DIR), Bytes::new(), wal_options())?;
+        Ok(())
+    }
+
+    /// Starts from the WAL on `disk`. `seed` randomizes the election timeout.
     pub(crate) fn open(
         id: NodeId,
         seed: u64,
         disk: &mut impl Disk,
     ) -> Result<Replica, Box<dyn Error>> {
-        let dir = FileName::new("wal");
-        // Tiny segments, so that crashes also hit the switch from one segment to the next.
-        let options = WalOptions { segment_bytes: 4096, ..WalOptions::default() };
-        if !Wal::exists(disk, &dir)? {
-            Wal::create(disk, dir.clone(), Bytes::new(), options)?;
-        }
-
         // Opening the WAL also truncates a write that a crash has torn.
-        let (wal, replay) = Wal::open(disk, dir, WalPosition::default(), options)?;
+        let (wal, replay) =
+            Wal::open(disk, FileName::new(WAL_DIR), WalPosition::default(), wal_options())?;
         let WalHardState { term, vote, commit } = replay.state.unwrap_or_default();
         let hard_state = HardState { term: Term(term), vote: NodeId(vote), commit: Index(commit) };
         let mut entries = Vec::new();
@@ -113,4 +115,9 @@ impl Replica {
             self.values.insert(key.to_owned(), value.to_owned());
         }
     }
+}
+
+/// Tiny segments, so that crashes also hit the switch from one segment to the next.
+fn wal_options() -> WalOptions {
+    WalOptions { segment_bytes: 4096, ..WalOptions::default() }
 }

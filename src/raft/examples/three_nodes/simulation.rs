@@ -42,6 +42,8 @@ impl Simulation {
         let mut rng = seed;
         for id in VOTERS {
             let mut disk = MemDisk::new();
+            Replica::create(&mut disk)?;
+
             let replica = Replica::open(id, norn_words::splitmix64(&mut rng), &mut disk)?;
             nodes.push(Node { replica, disk });
         }
