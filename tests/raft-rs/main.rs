@@ -1,7 +1,8 @@
-//! Compares `norn-raft` with raft-rs: three nodes on one thread, with storage and messages in
-//! memory. Prints the time from the proposal of an entry until all three have applied it.
+//! Compares `norn-raft` with raft-rs and openraft: three nodes on one thread, with storage and
+//! messages in memory. Prints the time from the proposal of an entry until all have applied it.
 
 mod norn;
+mod open_raft;
 mod raft_rs;
 
 use std::time::{Duration, Instant};
@@ -17,9 +18,9 @@ const PAYLOAD_BYTES: usize = 300;
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Length at which a log is compacted, so that it stays in the CPU's caches.
 const LOG_ENTRIES_MAX: u64 = 1_000;
-const ENTRIES_PER_ROUND: u64 = 100_000;
+const ENTRIES_PER_ROUND: u64 = 20_000;
 /// The libraries take turns, and the fastest round of each counts: noise only adds time.
-const ROUNDS: usize = 15;
+const ROUNDS: usize = 30;
 
 /// Three nodes, of which the first leads.
 trait Group {
@@ -43,17 +44,23 @@ fn time_round<G: Group>(batch: u64) -> Duration {
 }
 
 fn main() {
-    println!(
-        "| entries per batch | norn-raft, ns per entry | raft-rs | ratio |\n|---|---|---|---|"
-    );
+    println!("| entries per batch | norn-raft, ns | raft-rs, ns | ratio | openraft, ns | ratio |");
+    println!("|---|---|---|---|---|---|");
+
+    let libraries =
+        [time_round::<norn::Nodes>, time_round::<raft_rs::Nodes>, time_round::<open_raft::Nodes>];
+
     for batch in [1, 100] {
-        let mut own = Duration::MAX;
-        let mut other = Duration::MAX;
+        let mut fastest = [Duration::MAX; 3];
         for _ in 0..ROUNDS {
-            own = own.min(time_round::<norn::Nodes>(batch));
-            other = other.min(time_round::<raft_rs::Nodes>(batch));
+            for (fastest, time_round) in fastest.iter_mut().zip(libraries) {
+                *fastest = time_round(batch).min(*fastest);
+            }
         }
-        let [own, other] = [own, other].map(|took| took.as_nanos() / u128::from(ENTRIES_PER_ROUND));
-        println!("| {batch} | {own} | {other} | {:.2} |", other as f64 / own as f64);
+
+        let [own, raft_rs, openraft] =
+            fastest.map(|took| took.as_nanos() as f64 / ENTRIES_PER_ROUND as f64);
+        let cells = |other: f64| format!("{other:.0} | {:.2}", other / own);
+        println!("| {batch} | {own:.0} | {} | {} |", cells(raft_rs), cells(openraft));
     }
 }
