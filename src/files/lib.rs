@@ -229,9 +229,7 @@ impl LayeredReader {
                 self.make_parent(file)
                     .and_then(|path| entries::create_file(&path))
                     .map_err(|error| to_disk_error(file, "create", &error))?;
-                let mut state = self.lock_state();
-                state.whiteouts.insert(file.clone());
-                state.open.remove(file);
+                self.forget(file);
                 Ok(())
             }
             DiskOp::Write { file, offset, data } => self
@@ -257,7 +255,9 @@ impl LayeredReader {
                 self.make_parent(to)
                     .and_then(|path| entries::rename(&self.upper(from), &path))
                     .map_err(|error| to_disk_error(from, "rename", &error))?;
-                state.whiteouts.extend(moved);
+                if self.lower.is_some() {
+                    state.whiteouts.extend(moved);
+                }
                 Ok(())
             }
             DiskOp::Remove { file } => {
@@ -274,18 +274,29 @@ impl LayeredReader {
                     _ => {}
                 }
 
-                let mut state = self.lock_state();
-                state.whiteouts.insert(file.clone());
-                state.open.remove(file);
+                self.forget(file);
                 Ok(())
             }
             DiskOp::SyncDir { dir } if self.syncs => entries::sync_dir(&self.upper(dir))
                 .map_err(|error| to_disk_error(dir, "sync", &error)),
             DiskOp::Sync { file } if self.syncs => File::open(self.upper(file))
-                .and_then(|handle| handle.sync_all())
+                .and_then(|handle| handle.sync_data())
                 .map_err(|error| to_disk_error(file, "sync", &error)),
             DiskOp::Sync { .. } | DiskOp::SyncDir { .. } | DiskOp::Close { .. } => Ok(()),
         }
+    }
+
+    /// Forgets a file that was removed or replaced.
+    fn forget(&self, file: &FileName) {
+        let mut state = self.lock_state();
+        if self.lower.is_some() {
+            state.whiteouts.insert(file.clone());
+        }
+        let handle = state.open.remove(file);
+
+        // Closing a large file that is removed takes long, so others must not wait for it.
+        drop(state);
+        drop(handle);
     }
 
     fn grow(&self, file: &FileName, to: u64) -> Result<(), DiskError> {
@@ -382,6 +393,12 @@ impl LayeredDisk {
     pub fn display_path(&self) -> &Path {
         let paths = self.files.lower.as_ref().unwrap_or(&self.files.upper);
         &paths.data_dir
+    }
+
+    /// A second disk on the same files, whose batches another thread can run.
+    #[doc(hidden)]
+    pub fn another_queue(&self) -> LayeredDisk {
+        LayeredDisk { files: self.files.clone(), done: VecDeque::new(), is_stopped: false }
     }
 
     pub fn reader(&self) -> LayeredReader {

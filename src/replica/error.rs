@@ -1,6 +1,4 @@
-//! The errors that stop a replica.
-
-use std::fmt;
+//! The errors of a replica and of a member.
 
 use norn_raft::codec::CodecError;
 use norn_raft::{ConfigError, NodeId, StepError};
@@ -13,60 +11,74 @@ pub type RestoreError = Box<dyn std::error::Error + Send + Sync>;
 
 /// An error after which the replica must be dropped. [`Replica::open`](crate::Replica::open) then
 /// recovers what is durable, or fails too.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A write has failed, and its effect is unknown.
-    Disk(DiskError),
+    #[error(transparent)]
+    Disk(#[from] DiskError),
     /// The WAL cannot be opened.
-    Wal(WalError),
+    #[error(transparent)]
+    Wal(#[from] WalError),
     /// The newest snapshot file is missing or corrupt.
-    SnapshotFile(SnapError),
+    #[error(transparent)]
+    SnapshotFile(#[from] SnapError),
     /// An intact record does not contain what this crate writes.
-    Codec(CodecError),
+    #[error("cannot decode an entry or a snapshot: {0}")]
+    Codec(#[from] CodecError),
     /// The options are invalid.
-    Config(ConfigError),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
     /// A message shows that acknowledged entries were lost, here or on a majority.
+    #[error("{0}. Was a directory restored from a copy? Keep it, and join with an empty one")]
     Safety(StepError),
     /// The state machine has rejected a snapshot.
+    #[error(
+        "the state machine cannot read a snapshot: {0}. Run a version of the program that can read it"
+    )]
     Restore(RestoreError),
     /// The log on the disk does not belong to the member with this ID.
+    #[error("the WAL is not that of member {0}; give each member its own directory")]
     ForeignLog(NodeId),
+    /// The disk has no member to open.
+    #[error(
+        "there is no member here. Check the path and the mount. A member that has lost its files \
+         must join its group as a new one"
+    )]
+    NoMember,
+    /// The disk has a member's snapshot, but not its log.
+    #[error("wal: it is missing. Keep the directory, and join with an empty one")]
+    MissingLog,
+    /// A new member cannot be made on this disk.
+    #[error("there are a member's files here already. Open that member, or use another directory")]
+    MemberExists,
+    /// The file that names the member and its group cannot be read.
+    #[error("{file}: {source}. Keep the directory, and join with an empty one")]
+    Identity {
+        /// The file's name.
+        file: &'static str,
+        /// What is wrong with it.
+        source: RestoreError,
+    },
+    /// The log has a command that this program cannot decode. Skipping it would change the state.
+    #[error("cannot decode a committed command: {0}. Run the version that the other members run")]
+    UnknownCommand(RestoreError),
+    /// The member is no longer in its group.
+    #[error("this member was removed from its group. To return, join with an empty directory")]
+    Removed,
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::Disk(error) => error.fmt(f),
-            Error::Wal(error) => error.fmt(f),
-            Error::SnapshotFile(error) => error.fmt(f),
-            Error::Codec(error) => write!(f, "cannot decode an entry or a snapshot: {error}"),
-            Error::Config(error) => error.fmt(f),
-            Error::Safety(error) => error.fmt(f),
-            Error::Restore(error) => write!(f, "the state machine cannot read a snapshot: {error}"),
-            Error::ForeignLog(id) => {
-                write!(f, "the WAL is not that of member {id}; give each member its own directory")
-            }
-        }
-    }
+/// Why a follower has not caught up by a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TransferError {
+    /// The follower has stopped acknowledging the pieces.
+    #[error("the follower does not respond")]
+    Stalled,
+    /// The follower has received a file with a wrong checksum.
+    #[error("the snapshot has arrived corrupt; check the disks of both members")]
+    Corrupt,
+    /// The log has grown by more than twice the snapshot's size in the meantime.
+    #[error("commands arrive faster than the follower catches up; check its link and its disk")]
+    TooSlow,
 }
-
-impl std::error::Error for Error {}
-
-macro_rules! conversions {
-    ($($variant:ident($source:ty)),*) => {$(
-        impl From<$source> for Error {
-            fn from(error: $source) -> Error {
-                Error::$variant(error)
-            }
-        }
-    )*};
-}
-
-conversions!(
-    Disk(DiskError),
-    Wal(WalError),
-    SnapshotFile(SnapError),
-    Codec(CodecError),
-    Config(ConfigError)
-);

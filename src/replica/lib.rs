@@ -1,12 +1,14 @@
 //! Replicates your own state machine: `norn-raft` joined with the WAL and the snapshot files of
-//! `norn-storage`.
+//! `norn-storage`. It has no clock, thread, socket or randomness of its own.
 //!
-//! A [`Replica`] persists before it sends, recovers after a crash, takes and installs snapshots,
-//! compacts its log, applies membership changes, and tells when a read is linearizable. You supply
-//! the [`StateMachine`], the ticks, a network that may lose messages, and a
-//! [`Disk`](norn_storage::Disk): `norn_files::LayeredDisk::plain` for real files, or
-//! [`MemDisk`](norn_storage::MemDisk) for a simulation. It has no clock, thread or randomness of
-//! its own.
+//! Most programs implement [`Service`], and run it with the crate `norn-service`.
+//!
+//! [`Replica`] is the layer below, for a program with its own transport. It persists before it
+//! sends, recovers after a crash, takes and streams snapshots, compacts its log, applies membership
+//! changes, and tells when a read is linearizable. You supply the [`StateMachine`], the ticks, a
+//! network that may lose messages, and a [`Disk`](norn_storage::Disk):
+//! `norn_files::LayeredDisk::plain` for real files, or [`MemDisk`](norn_storage::MemDisk) for a
+//! simulation.
 //!
 //! ```
 //! use norn_replica::{Bytes, Event, NodeId, Options, Replica, RestoreError, StateMachine};
@@ -36,7 +38,7 @@
 //! fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let mut disk = MemDisk::new();
 //!     let options = Options::new(NodeId(1), vec![NodeId(1)], 42);
-//!     let mut replica = Replica::<Text>::open(&mut disk, &options)?;
+//!     let mut replica = Replica::<Text>::create(&mut disk, &options)?;
 //!     while !replica.raft().is_leader() {
 //!         replica.tick();
 //!         replica.poll(&mut disk)?;
@@ -56,21 +58,28 @@
 //!     Ok(())
 //! }
 //! ```
-//!
-//! `examples/ledger` is a complete service, which runs over TCP and in a simulation.
-//!
-//! Writes block the caller, and a snapshot is one buffer and one message. That suits a state of up
-//! to some tens of megabytes. For a larger state, drive [`norn_raft::RawNode`] yourself, as
-//! `norn-node` does.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-mod durable_log;
 mod error;
+mod event;
+mod log_writer;
+#[doc(hidden)]
+pub mod member;
+mod options;
+mod recovery;
 mod replica;
+mod service;
+mod snapshot;
+mod snapshot_files;
+mod state_machine;
 
 pub use bytes::Bytes;
-pub use error::{Error, RestoreError};
+pub use error::{Error, RestoreError, TransferError};
+pub use event::Event;
 pub use norn_raft::{Index, Message, NodeId};
-pub use replica::{Event, Options, Replica, StateMachine};
+pub use options::Options;
+pub use replica::Replica;
+pub use service::Service;
+pub use state_machine::StateMachine;

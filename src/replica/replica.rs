@@ -1,121 +1,74 @@
 //! The loop around a `RawNode`.
 
+mod snapshots;
+
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use norn_raft::{
-    ConfChange, ConfChangeKind, ConfState, Config, Entry, EntryKind, Index, Message, MessageKind,
-    NodeId, ProposeError, RawNode, ReadState, Ready, StepError, codec,
+    ConfChange, ConfChangeKind, Entry, EntryKind, MemStorage, Message, MessageKind, NodeId,
+    ProposeError, RawNode, ReadState, StepError, codec,
 };
 use norn_storage::Disk;
-use norn_storage::wal::WalOptions;
 
-use crate::durable_log::DurableLog;
-use crate::error::{Error, RestoreError};
-
-/// A leader drops proposals beyond this many uncommitted bytes, so that it does not fill its memory
-/// while it has no quorum.
-const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
-/// A snapshot is due after this many bytes of commands, however few they are. Otherwise large
-/// commands would fill the memory and the disk.
-const SNAPSHOT_BYTES: u64 = 64 << 20;
-
-/// The state that is replicated. It begins as [`Default::default`].
-pub trait StateMachine: Default {
-    /// The result of a command.
-    type Output;
-
-    /// Applies a committed command. Every member must get the same state from the same commands, so
-    /// use no clock, randomness or hash order. It must not panic either: the command is in the log,
-    /// so every member would panic again at each start.
-    fn apply(&mut self, command: &[u8]) -> Self::Output;
-
-    /// Encodes everything that later commands depend on.
-    fn save(&self) -> Bytes;
-
-    /// Decodes the result of [`StateMachine::save`], which may be that of another member.
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError>;
-}
-
-/// The parameters of a [`Replica`].
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Options {
-    /// This member's ID. Never start an ID again on an empty disk: the member would have forgotten
-    /// its votes and the entries that it has acknowledged.
-    pub id: NodeId,
-    /// The voters with which the group began. Every member gets the same list at every start,
-    /// including members that join later and are not in the list.
-    pub initial_voters: Vec<NodeId>,
-    /// A random number that is new at every start. It varies the election timeout, and
-    /// distinguishes this start's reads from those of earlier starts.
-    pub seed: u64,
-    /// The number of entries between two snapshots. Half as many stay in memory after a snapshot,
-    /// for slow followers.
-    pub snapshot_entries: u64,
-    /// The size of the WAL's segments.
-    pub wal: WalOptions,
-}
-
-impl Options {
-    /// A snapshot every 10,000 entries, and segments of 4 MB.
-    pub fn new(id: NodeId, initial_voters: Vec<NodeId>, seed: u64) -> Options {
-        let wal = WalOptions { segment_bytes: 4_000_000, ..WalOptions::default() };
-        Options { id, initial_voters, seed, snapshot_entries: 10_000, wal }
-    }
-}
-
-/// An output of [`Replica::poll`]. The state that it depends on is durable, so it is safe to act
-/// on.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum Event<T> {
-    /// A message for the [`Replica::step`] of the member `to`. The network may lose, delay or
-    /// duplicate it.
-    Send(Message),
-    /// A command was applied. That happens on every member, and again after a restart, but not for
-    /// the commands that a snapshot covers.
-    Applied {
-        /// Its position in the log.
-        index: Index,
-        /// The command, as it was proposed.
-        command: Bytes,
-        /// What the state machine has returned.
-        output: T,
-    },
-    /// [`Replica::state`] now has every command that was committed before this [`Replica::read`].
-    Readable(u64),
-}
+use self::snapshots::Snapshots;
+use crate::error::Error;
+use crate::event::Event;
+use crate::log_writer::{LogWrite, LogWriter, Written};
+use crate::options::Options;
+use crate::recovery::{self, Recovered};
+use crate::state_machine::StateMachine;
 
 /// One member of a group. Call any of its methods, and then [`Replica::poll`].
 pub struct Replica<M> {
     raft: RawNode,
-    log: DurableLog,
+    log: LogWriter,
     state: M,
+    /// Committed entries that are not applied yet. The last of each batch has Raft's response.
+    committed: VecDeque<(Entry, Vec<Message>)>,
     /// Confirmed reads whose index is not applied yet.
     reads: Vec<ReadState>,
-    snapshot_entries: u64,
+    snapshots: Snapshots<M>,
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Recovers the member from `disk`, or creates a new member if the disk is empty.
+    /// Creates a new member on an empty disk: one of the initial voters, or one that the group is
+    /// to add.
+    ///
+    /// Call this once for an ID, and never again. A member that has lost its disk has forgotten its
+    /// votes and the entries that it has acknowledged, so it needs a new ID.
+    pub fn create(disk: &mut impl Disk, options: &Options) -> Result<Replica<M>, Error> {
+        options.raft_config()?;
+
+        recovery::create(disk, options)?;
+        Replica::open(disk, options)
+    }
+
+    /// Recovers the member from `disk`. An empty disk is an error.
     pub fn open(disk: &mut impl Disk, options: &Options) -> Result<Replica<M>, Error> {
-        let mut config = Config::new(options.id, options.seed);
-        config.step_down_on_removal = true;
-        config.uncommitted_bytes_max = UNCOMMITTED_BYTES_MAX;
-        config.validate()?;
+        let config = options.raft_config()?;
 
-        let initial = ConfState { voters: options.initial_voters.clone(), ..ConfState::default() };
-        let (log, storage) = DurableLog::open(disk, options.id, initial, options.wal)?;
+        // A replica that has failed on this disk may have left completions behind.
+        while disk.poll().is_some() {}
 
-        let snapshot = storage.own_snapshot();
+        let Recovered { wal, mut snapshot, snapshot_bytes, state: hard_state, entries } =
+            recovery::open(disk, options)?;
+
+        let data = std::mem::take(&mut snapshot.data);
         let state = if snapshot.is_empty() {
             M::default()
         } else {
-            M::restore(&snapshot.data).map_err(Error::Restore)?
+            M::restore(&data).map_err(Error::Restore)?
         };
 
-        let raft = RawNode::new(config, storage)?;
-        let snapshot_entries = options.snapshot_entries;
-        Ok(Replica { raft, log, state, reads: Vec::new(), snapshot_entries })
+        Ok(Replica {
+            raft: RawNode::new(config, MemStorage::recovered(snapshot, hard_state, entries))?,
+            log: LogWriter::new(wal, hard_state),
+            state,
+            committed: VecDeque::new(),
+            reads: Vec::new(),
+            snapshots: Snapshots::new(options, snapshot_bytes),
+        })
     }
 
     /// The state machine. It may be stale, unless a [`Replica::read`] has just become readable.
@@ -128,13 +81,29 @@ impl<M: StateMachine> Replica<M> {
         &self.raft
     }
 
+    pub(crate) fn raft_mut(&mut self) -> &mut RawNode {
+        &mut self.raft
+    }
+
     /// Advances time by one heartbeat interval. An election timeout is 10 to 20 intervals.
     pub fn tick(&mut self) {
         self.raft.tick();
+        self.snapshots.sender.tick(&mut self.raft);
     }
 
     /// Handles a message from another member.
     pub fn step(&mut self, message: Message) -> Result<(), Error> {
+        let Replica { raft, log, snapshots, .. } = self;
+
+        match message.kind {
+            MessageKind::Snap => snapshots.receiver.on_chunk(raft, log, message),
+            MessageKind::SnapStatus => snapshots.sender.on_ack(raft, &message),
+            _ => return self.step_raft(message),
+        }
+        Ok(())
+    }
+
+    fn step_raft(&mut self, message: Message) -> Result<(), Error> {
         match self.raft.step(message) {
             Err(error @ StepError::SafetyViolation(_)) => Err(Error::Safety(error)),
             // Any other error only means that the message was dropped, as the network may do too.
@@ -167,83 +136,137 @@ impl<M: StateMachine> Replica<M> {
         self.raft.read_index(context.into());
     }
 
-    /// Does the work that the other methods have caused. It blocks until that is durable. Returns
-    /// the messages to send, the applied commands and the completed reads.
+    /// Does the work that the other methods have caused. Returns the messages to send, the applied
+    /// commands and the completed reads.
+    ///
+    /// It submits its writes to the disk. If that completes them later, call this method again.
     pub fn poll(&mut self, disk: &mut impl Disk) -> Result<Vec<Event<M::Output>>, Error> {
-        if self.is_snapshot_due() {
-            self.take_snapshot(disk)?;
-        }
-
         let mut events = Vec::new();
-        while self.raft.has_ready() {
-            let mut ready = self.raft.ready();
 
-            // Votes and acknowledgements promise that the Ready is on disk, so persist it first.
-            self.persist(disk, &mut ready)?;
+        loop {
+            self.poll_without_jobs(disk, &mut events)?;
 
-            for entry in ready.committed_entries {
-                self.apply(entry, &mut events)?;
+            let Some(job) = self.take_job() else { return Ok(events) };
+            self.finish_job(job.run(disk))?;
+        }
+    }
+
+    /// Like [`Replica::poll`], but leaves the encoding and decoding of snapshots to the caller.
+    pub(crate) fn poll_without_jobs(
+        &mut self,
+        disk: &mut impl Disk,
+        events: &mut Vec<Event<M::Output>>,
+    ) -> Result<(), Error> {
+        loop {
+            while self.raft.has_ready() {
+                self.handle_ready(events);
             }
-            self.reads.extend(ready.read_states);
-            self.raft.advance();
+            self.apply_committed(events)?;
 
-            for message in ready.messages {
-                // The leader pauses replication to the follower until it gets this report. If the
-                // snapshot is lost, the follower rejects the next append, and gets a new snapshot.
-                if message.kind == MessageKind::Snap {
-                    let is_delivered = true;
-                    self.raft.report_snapshot(message.to, is_delivered);
+            match self.log.poll(disk)? {
+                Some(Written::Log(write)) => self.on_log_written(disk, write, events)?,
+                Some(Written::File(purpose)) => self.on_file_written(purpose),
+                None if self.raft.has_ready() => {}
+                None => break,
+            }
+        }
+
+        self.poll_transfers(disk, events)?;
+        self.release_reads(events);
+        Ok(())
+    }
+
+    fn handle_ready(&mut self, events: &mut Vec<Event<M::Output>>) {
+        let ready = self.raft.ready();
+        self.reads.extend(ready.read_states);
+
+        // A request for votes must wait until the candidate's term is durable.
+        let mut votes = Vec::new();
+
+        for mut message in ready.messages {
+            match message.kind {
+                MessageKind::Vote => votes.push(message),
+                MessageKind::StorageAppend => {
+                    message.responses.append(&mut votes);
+                    self.log.append(message);
                 }
-                events.push(Event::Send(message));
-            }
-        }
+                MessageKind::StorageApply => {
+                    let entries = message.entries.into_iter();
+                    self.committed.extend(entries.map(|entry| (entry, Vec::new())));
 
-        self.release_reads(&mut events);
-        Ok(events)
-    }
-
-    /// Adds an event for each confirmed read whose index has been applied.
-    fn release_reads(&mut self, events: &mut Vec<Event<M::Output>>) {
-        let applied = self.raft.applied();
-        let seed = self.raft.config().seed.to_le_bytes();
-
-        for read in self.reads.extract_if(.., |read| read.index <= applied) {
-            // A read with another seed is from before a restart. Its ID may be in use again, for a
-            // read that needs a higher index.
-            let Some(id) = read.context.strip_prefix(&seed) else { continue };
-            if let Ok(id) = id.try_into() {
-                events.push(Event::Readable(u64::from_le_bytes(id)));
+                    let (_, responses) = self.committed.back_mut().expect("a batch has entries");
+                    *responses = message.responses;
+                }
+                MessageKind::Snap => self.snapshots.sender.begin(&mut self.raft, message.to),
+                _ => events.push(Event::Send(message)),
             }
         }
     }
 
-    /// Writes a Ready's snapshot, entries and hard state to the disk and to Raft's storage. Takes
-    /// the snapshot and the entries out of `ready`. A snapshot also replaces the state machine.
-    fn persist(&mut self, disk: &mut impl Disk, ready: &mut Ready) -> Result<(), Error> {
-        let storage = self.raft.storage_mut();
-        let state = ready.hard_state.unwrap_or(storage.hard_state());
+    /// Tells Raft what has become durable, and releases the messages that have waited for it.
+    fn on_log_written(
+        &mut self,
+        disk: &impl Disk,
+        write: LogWrite,
+        events: &mut Vec<Event<M::Output>>,
+    ) -> Result<(), Error> {
+        self.raft.storage_mut().set_hard_state(write.state);
 
-        if let Some(snapshot) = ready.snapshot.take() {
-            self.state = M::restore(&snapshot.data).map_err(Error::Restore)?;
-            self.log.install_snapshot(disk, &snapshot, state)?;
-            storage.apply_snapshot(snapshot).expect("raft accepts only a newer snapshot");
+        for append in write.appends {
+            if let Some(snapshot) = append.snapshot {
+                self.install_snapshot(disk, *snapshot, events)?;
+            }
+
+            self.raft.storage_mut().append(append.entries);
+            self.deliver(append.responses, events)?;
         }
 
-        self.log.append(disk, &ready.entries, ready.hard_state, ready.must_sync)?;
-        storage.set_hard_state(state);
-        storage.append(std::mem::take(&mut ready.entries));
+        write.own_snapshot.map_or(Ok(()), |snapshot| self.compact(disk, snapshot))
+    }
+
+    fn deliver(
+        &mut self,
+        responses: Vec<Message>,
+        events: &mut Vec<Event<M::Output>>,
+    ) -> Result<(), Error> {
+        for response in responses {
+            if response.to == self.raft.id() {
+                self.step_raft(response)?;
+            } else {
+                events.push(Event::Send(response));
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_committed(&mut self, events: &mut Vec<Event<M::Output>>) -> Result<(), Error> {
+        while self.has_state()
+            && let Some((entry, _)) = self.committed.front()
+        {
+            // After a restart, this member must not need the vote of one that it has let go.
+            if entry.kind != EntryKind::Normal && !self.log.ensure_commit(entry.index) {
+                break;
+            }
+
+            let (entry, responses) = self.committed.pop_front().expect("it has a first entry");
+            self.apply(entry, events)?;
+            self.deliver(responses, events)?;
+        }
         Ok(())
     }
 
     /// Applies a committed entry: a membership change to Raft, or a command to the state machine.
-    /// Only a command adds an event.
     fn apply(&mut self, entry: Entry, events: &mut Vec<Event<M::Output>>) -> Result<(), Error> {
         let Entry { kind, index, data: command, .. } = entry;
 
         if kind != EntryKind::Normal {
-            let change = codec::decode_conf_change(command)?.to_v2();
-            // This fails only for the removal of the last voter, and then on every member.
-            let _ = self.raft.apply_conf_change(&change);
+            let change = codec::decode_conf_change(command)?;
+
+            // Raft refuses only the removal of the last voter, and then on every member.
+            if self.raft.apply_conf_change(&change.to_v2()).is_ok() {
+                self.state.on_change(&change);
+                events.push(Event::MembersChanged);
+            }
             return Ok(());
         }
 
@@ -255,36 +278,22 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Whether enough entries or bytes were applied since the last snapshot, or the members
-    /// changed.
-    fn is_snapshot_due(&self) -> bool {
-        let storage = self.raft.storage();
+    /// Adds an event for each confirmed read whose index has been applied.
+    fn release_reads(&mut self, events: &mut Vec<Event<M::Output>>) {
+        if !self.has_state() {
+            return;
+        }
+
         let applied = self.raft.applied();
-        let last = storage.own_snapshot();
+        let seed = self.raft.config().seed.to_le_bytes();
 
-        applied.since(last.index) >= self.snapshot_entries.max(1)
-            || storage.payload_bytes(last.index, applied) >= SNAPSHOT_BYTES
-            // A new member rejects a snapshot that does not list it.
-            || (applied > last.index && !last.conf_state.is_equivalent(&self.raft.conf_state()))
-    }
-
-    /// Saves the state machine at the applied index, and compacts the log on disk and in memory.
-    fn take_snapshot(&mut self, disk: &mut impl Disk) -> Result<(), Error> {
-        let index = self.raft.applied();
-        let members = self.raft.conf_state();
-        let storage = self.raft.storage_mut();
-        let state = storage.hard_state();
-
-        let snapshot = storage
-            .create_snapshot(index, members, self.state.save())
-            .expect("an entry was applied since the last snapshot");
-        self.log.save_snapshot(disk, snapshot, state)?;
-
-        // Keep the newest entries in memory, so that a slow follower needs no snapshot.
-        let by_count = index.minus(self.snapshot_entries / 2);
-        let by_bytes = storage.compaction_index_for_bytes(index, SNAPSHOT_BYTES / 2);
-        // An error means that the log is already shorter.
-        let _ = storage.compact(by_count.max(by_bytes));
-        Ok(())
+        for read in self.reads.extract_if(.., |read| read.index <= applied) {
+            // A read with another seed is from before a restart. Its ID may be in use again, for a
+            // read that needs a higher index.
+            let Some(id) = read.context.strip_prefix(&seed) else { continue };
+            if let Ok(id) = id.try_into() {
+                events.push(Event::Readable(u64::from_le_bytes(id)));
+            }
+        }
     }
 }

@@ -36,9 +36,11 @@ const SOURCES: &[CrateSource] = &[
     CrateSource { root: "src/backup", excluded: &["archive", "tests"], state: "" },
     CrateSource { root: "src/testing", excluded: &[], state: "" },
     CrateSource { root: "src/client", excluded: &["tests", "examples"], state: "" },
-    CrateSource { root: "src/replica", excluded: &["examples"], state: "" },
+    CrateSource { root: "src/replica", excluded: &["tests", "examples"], state: "" },
+    CrateSource { root: "src/service", excluded: &["tests", "examples", "ledger"], state: "" },
+    CrateSource { root: "sim/service", excluded: &["tests"], state: "" },
     CrateSource { root: "src/raft", excluded: &["tests", "examples"], state: "Raft" },
-    CrateSource { root: "src/mvcc", excluded: &["tests"], state: "Store" },
+    CrateSource { root: "src/mvcc", excluded: &["tests", "examples"], state: "Store" },
     CrateSource { root: "src/storage", excluded: &["tests"], state: "RevisionLog" },
     CrateSource { root: "src/support/net", excluded: &["tests"], state: "" },
     CrateSource { root: "src/flight", excluded: &[], state: "" },
@@ -47,7 +49,7 @@ const SOURCES: &[CrateSource] = &[
     CrateSource { root: "src/support/grpc", excluded: &["tests"], state: "Connection" },
     CrateSource {
         root: "sim",
-        excluded: &["tests", "browser", "examples", "mutate", "planted"],
+        excluded: &["tests", "browser", "examples", "mutate", "planted", "service"],
         state: "",
     },
 ];

@@ -1,0 +1,153 @@
+//! Creates and opens Raft's state on a disk: the WAL in `wal/`, and the newest snapshot in `snap/`.
+//!
+//! A snapshot is valid once the WAL has its record. So its file must be durable before that record
+//! is written, and older files and segments are removed only afterwards.
+
+use bytes::Bytes;
+use norn_raft::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Snapshot, Term, codec};
+use norn_storage::snap_file::SnapName;
+use norn_storage::wal::{Wal, WalHardState, WalPosition, WalSnapshot};
+use norn_storage::{Disk, DiskOp, DiskRead, FileName};
+
+use crate::error::Error;
+use crate::options::Options;
+use crate::snapshot_files as files;
+
+const WAL_DIR: &str = "wal";
+
+pub(crate) struct Recovered {
+    pub(crate) wal: Wal,
+    pub(crate) snapshot: Snapshot,
+    /// The length of the snapshot's file.
+    pub(crate) snapshot_bytes: u64,
+    pub(crate) state: HardState,
+    pub(crate) entries: Vec<Entry>,
+}
+
+/// Refuses a disk that has any data of a member.
+pub(crate) fn check_is_empty(disk: &impl DiskRead) -> Result<(), Error> {
+    let has_wal = Wal::exists(disk, &FileName::new(WAL_DIR))?;
+    let has_snapshot = !disk.list(&files::dir())?.is_empty();
+
+    if has_wal || has_snapshot { Err(Error::MemberExists) } else { Ok(()) }
+}
+
+pub(crate) fn create(disk: &mut impl Disk, options: &Options) -> Result<(), Error> {
+    check_is_empty(disk)?;
+
+    disk.execute(&DiskOp::MakeDir { dir: files::dir() })?;
+    disk.execute(&DiskOp::SyncDir { dir: FileName::new("") })?;
+    Wal::create(disk, FileName::new(WAL_DIR), owner(options.id), options.wal)?;
+    Ok(())
+}
+
+pub(crate) fn open(disk: &mut impl Disk, options: &Options) -> Result<Recovered, Error> {
+    let dir = FileName::new(WAL_DIR);
+    if !Wal::exists(disk, &dir)? {
+        check_is_empty(disk).map_err(|_| Error::MissingLog)?;
+        return Err(Error::NoMember);
+    }
+
+    // The record with index 0 marks the start of a WAL, and has no file.
+    let record = Wal::newest_snapshot(disk, &dir)?.filter(|record| record.index > 0);
+    let (snapshot, snapshot_bytes) = match record {
+        Some(WalSnapshot { index, term, .. }) => {
+            files::read(disk, &SnapName { term, index }.file(&files::dir()))?
+        }
+        None => {
+            let voters = options.initial_voters.clone();
+            let conf_state = ConfState { voters, ..ConfState::default() };
+            (Snapshot { conf_state, ..Snapshot::default() }, 0)
+        }
+    };
+    let start = WalPosition { index: snapshot.index.0, term: snapshot.term.0 };
+
+    // `Wal::open` may write, so check the owner first. Another member's log must stay intact.
+    if Wal::read_only(disk, &dir, start)?.metadata != owner(options.id) {
+        return Err(Error::ForeignLog(options.id));
+    }
+
+    let (wal, replay) = Wal::open(disk, dir, start, options.wal)?;
+    let entries = replay.entries.into_iter().map(|entry| codec::decode_entry(entry.data));
+    let entries = entries.collect::<Result<Vec<_>, _>>()?;
+
+    for op in files::remove_unfinished() {
+        disk.execute(&op)?;
+    }
+
+    let state = recover_hard_state(replay.state.unwrap_or_default(), &entries);
+    Ok(Recovered { wal, snapshot, snapshot_bytes, state, entries })
+}
+
+fn owner(id: NodeId) -> Bytes {
+    id.to_string().into()
+}
+
+/// Completes the stored hard state with what the entries prove. A crash can keep entries, and lose
+/// the hard state that was written with them.
+fn recover_hard_state(stored: WalHardState, entries: &[Entry]) -> HardState {
+    let mut state = HardState {
+        term: Term(stored.term),
+        vote: NodeId(stored.vote),
+        commit: Index(stored.commit),
+    };
+
+    // A leader appends a membership change only after it has applied the previous one. So all
+    // changes but the last are committed. They must be applied: a member that is two changes
+    // behind could form a quorum that does not overlap the current one.
+    let mut changes = entries.iter().filter(|entry| entry.kind != EntryKind::Normal);
+    if let Some(second_last) = changes.nth_back(1) {
+        state.commit = state.commit.max(second_last.index);
+    }
+
+    // If the term of the entries was lost, no vote was sent in it: votes wait for the disk.
+    if let Some(last) = entries.last()
+        && last.term > state.term
+    {
+        state.term = last.term;
+        state.vote = NodeId::NONE;
+    }
+
+    state
+}
+
+#[cfg(test)]
+mod tests {
+    use norn_storage::MemDisk;
+
+    use super::*;
+
+    fn options(id: u64) -> Options {
+        Options::new(NodeId(id), Vec::new(), 0)
+    }
+
+    #[test]
+    fn entries_without_their_state_prove_a_term_and_a_commit_index() {
+        let kind = EntryKind::ConfChange;
+        let term = Term(3);
+        let entries =
+            [1, 2].map(|index| Entry { kind, term, index: Index(index), ..Entry::default() });
+
+        let state = recover_hard_state(WalHardState::default(), &entries);
+        assert_eq!((state.term, state.commit), (term, Index(1)));
+    }
+
+    #[test]
+    fn another_members_log_is_refused_and_left_unchanged() {
+        let mut disk = MemDisk::new();
+        create(&mut disk, &options(1)).unwrap();
+        let writes = disk.ops();
+
+        assert!(matches!(open(&mut disk, &options(2)), Err(Error::ForeignLog(_))));
+        assert!(matches!(create(&mut disk, &options(2)), Err(Error::MemberExists)));
+        assert_eq!(disk.ops(), writes);
+    }
+
+    #[test]
+    fn empty_disk_is_not_taken_for_a_member() {
+        let mut disk = MemDisk::new();
+
+        assert!(matches!(open(&mut disk, &options(1)), Err(Error::NoMember)));
+        assert_eq!(disk.ops(), 0);
+    }
+}

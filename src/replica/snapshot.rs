@@ -1,0 +1,6 @@
+//! Snapshots: their files, the work of encoding them, and their transfer between members.
+
+pub(crate) mod job;
+pub(crate) mod receiver;
+pub(crate) mod sender;
+mod wire;

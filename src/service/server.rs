@@ -1,0 +1,200 @@
+//! A running member, and the handle to it.
+
+mod disk;
+mod event_loop;
+mod listener;
+mod peers;
+mod start;
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt as _};
+use norn_replica::Service;
+use norn_replica::member::Status;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+
+use self::event_loop::Handles;
+use self::start::Mode;
+use crate::client::Client;
+use crate::config::Config;
+use crate::error::{CallError, ServerError};
+
+/// The heartbeats for which a new member waits to hear from a leader.
+const FIRST_CONTACT_HEARTBEATS: u32 = 100;
+/// A join ends if the group is silent for this many of those waits. That outlasts a large snapshot.
+const OUTAGE_INTERVALS: u32 = 6;
+
+/// One member of a group, which runs in tasks and threads of its own.
+///
+/// Dropping it stops the member at once, as a crash would. [`Server::shutdown`] is graceful.
+pub struct Server<S> {
+    address: String,
+    client: Client<S>,
+    status: watch::Receiver<Status>,
+    shutdown: oneshot::Sender<()>,
+    task: JoinHandle<Result<(), ServerError>>,
+}
+
+impl<S: Service> Server<S> {
+    /// Creates a new group, with this as its only member. Do this once in a group's life.
+    ///
+    /// # Errors
+    /// The directory has a member, or one of the [peers](Config::peers) belongs to a group.
+    pub async fn create(config: Config) -> Result<Server<S>, ServerError> {
+        Server::start(config, Mode::Create).await
+    }
+
+    /// Adds a new member to the group of the [peers](Config::peers), and returns once it has caught
+    /// up and is a voter. It replaces a member that had the same address and is down.
+    ///
+    /// # Errors
+    /// The directory has a member, or the group has not admitted this one within 30 seconds.
+    pub async fn join(config: Config) -> Result<Server<S>, ServerError> {
+        let timeout = config.heartbeat * FIRST_CONTACT_HEARTBEATS;
+        let peers = config.peers.iter().filter(|peer| **peer != config.address);
+        let group = Client::<S>::remote(peers.cloned().collect(), config.tls.clone());
+
+        let server = Server::start(config, Mode::Join).await?;
+        let mut status = server.status.clone();
+
+        let contact = status.wait_for(|status| status.term > 0);
+        if tokio::time::timeout(timeout, contact).await.is_err() {
+            return Err(ServerError::NotReached(server.address));
+        }
+
+        // A large state may take any time, but only a group with a majority makes progress.
+        let promotion = async { status.wait_for(|status| status.is_voter).await.is_ok() };
+        let is_voter = tokio::select! {
+            is_voter = promotion => is_voter,
+            error = wait_for_outage(&group, timeout) => return Err(ServerError::JoinStalled(error)),
+        };
+
+        if is_voter {
+            return Ok(server);
+        }
+        Err(server.shutdown().await.expect_err("a member stops by itself only with an error"))
+    }
+
+    /// Starts the member that the directory has, after a shutdown or a crash.
+    ///
+    /// # Errors
+    /// [`ServerError::NoMember`] if the directory is empty. The member must then
+    /// [join](Server::join) again, because it has forgotten what it had promised.
+    pub async fn open(config: Config) -> Result<Server<S>, ServerError> {
+        Server::start(config, Mode::Open).await
+    }
+
+    async fn start(config: Config, mode: Mode) -> Result<Server<S>, ServerError> {
+        let (event_loop, Handles { inputs, status, shutdown }) =
+            start::start::<S>(config, mode).await?;
+        let address = status.borrow().address.clone();
+
+        let task = tokio::spawn(event_loop.run());
+        Ok(Server { address, client: Client::local(inputs), status, shutdown, task })
+    }
+
+    /// The address at which the others reach this member.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// A client that uses this member, without a connection. Clone it for other tasks.
+    pub fn client(&self) -> &Client<S> {
+        &self.client
+    }
+
+    /// [`Client::write`] at this member, which forwards the command if it does not lead.
+    ///
+    /// # Errors
+    /// As for the client.
+    pub async fn write(&self, command: S::Command) -> Result<S::Output, CallError> {
+        self.client.write(command).await
+    }
+
+    /// [`Client::query`] at this member.
+    ///
+    /// # Errors
+    /// As for the client.
+    pub async fn query(&self, query: S::Query) -> Result<S::Answer, CallError> {
+        self.client.query(query).await
+    }
+
+    /// What this member knows. `applied` may be a heartbeat old.
+    pub fn status(&self) -> Status {
+        self.status.borrow().clone()
+    }
+
+    /// The leader as this member knows it: now, and after each change.
+    pub fn leader_changes(&self) -> LeaderChanges {
+        let next = async |(mut status, last): (watch::Receiver<Status>, Option<Option<String>>)| {
+            let is_new = |status: &Status| last.as_ref() != Some(&status.leader);
+            let leader = status.wait_for(is_new).await.ok()?.leader.clone();
+
+            Some((leader.clone(), (status, Some(leader))))
+        };
+
+        LeaderChanges(
+            futures_util::stream::unfold((self.status.clone(), None), next).fuse().boxed(),
+        )
+    }
+
+    /// Runs until `signal` completes, and then shuts down.
+    ///
+    /// # Errors
+    /// The member has stopped by itself: its disk has failed, or it was removed from its group.
+    pub async fn run_until(mut self, signal: impl Future) -> Result<(), ServerError> {
+        tokio::select! {
+            result = &mut self.task => result.map_err(ServerError::Panic)?,
+            _ = signal => self.shutdown().await,
+        }
+    }
+
+    /// Hands the leadership over if this member has it, and stops. It stays a member of its group.
+    /// On return, its directory and its port are free.
+    ///
+    /// # Errors
+    /// The member had stopped by itself.
+    pub async fn shutdown(self) -> Result<(), ServerError> {
+        let _ = self.shutdown.send(());
+
+        self.task.await.map_err(ServerError::Panic)?
+    }
+}
+
+/// Asks a group for its members at each `interval`, until it does not respond.
+async fn wait_for_outage<S: Service>(group: &Client<S>, interval: Duration) -> CallError {
+    let group = group.with_timeout(OUTAGE_INTERVALS * interval);
+
+    loop {
+        tokio::time::sleep(interval).await;
+
+        if let Err(error) = group.members().await {
+            return error;
+        }
+    }
+}
+
+/// The leader's address, or `None` while there is no leader. A slow reader gets only the latest.
+///
+/// A member may have lost the leadership without knowing it yet. So use this to start and stop
+/// background work, and let the service decide what must happen only once.
+pub struct LeaderChanges(BoxStream<'static, Option<String>>);
+
+impl LeaderChanges {
+    /// The next change, or `None` once the member has stopped.
+    pub async fn next(&mut self) -> Option<Option<String>> {
+        self.0.next().await
+    }
+}
+
+impl Stream for LeaderChanges {
+    type Item = Option<String>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(context)
+    }
+}

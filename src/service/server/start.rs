@@ -1,0 +1,174 @@
+//! The three ways in which a member starts. Only `Open` continues under an ID that was in use.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use norn_replica::member::{self, Change, Identity, Member, Peer, Settings};
+use norn_replica::{NodeId, Service};
+use tokio::net::TcpListener;
+
+use super::disk::{CONFLICT_FILE, LockedDir, ThreadedDisk};
+use super::event_loop::{EventLoop, Handles};
+use crate::client::Client;
+use crate::config::{Config, split_address};
+use crate::error::ServerError;
+use crate::wire::{self, Hello};
+
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Create,
+    Join,
+    Open,
+}
+
+pub(super) async fn start<S: Service>(
+    mut config: Config,
+    mode: Mode,
+) -> Result<(EventLoop<S>, Handles), ServerError> {
+    config.validate()?;
+
+    let checked = config.clone();
+    let (mut locked, stored) = run_blocking(move || open_directory(&checked, mode)).await?;
+    if let Some(stored) = stored {
+        config.address = stored;
+    }
+
+    let listener = listen(&mut config).await?;
+    let identity = tokio::select! {
+        identity = new_identity::<S>(&config, mode) => identity?,
+        never = turn_away(&listener) => match never {},
+    };
+
+    let mut settings = Settings::new(rand::random());
+    settings.heartbeat = config.heartbeat;
+    if let Some(entries) = config.snapshot_entries {
+        settings.replica.snapshot_entries = entries;
+    }
+
+    let dir = config.dir.clone();
+    let (member, disk) = run_blocking(move || {
+        let member = match identity {
+            Some(identity) => {
+                Member::create(&mut locked.files, &identity, settings, Duration::ZERO)
+            }
+            None => Member::open(&mut locked.files, settings, Duration::ZERO),
+        };
+
+        Ok((member.map_err(|source| member_error(&dir, source))?, ThreadedDisk::new(locked)?))
+    })
+    .await?;
+
+    Ok(EventLoop::new(member, disk, listener, config))
+}
+
+/// Locks the directory, and checks that it suits the mode. Returns the address of its member.
+fn open_directory(config: &Config, mode: Mode) -> Result<(LockedDir, Option<String>), ServerError> {
+    let Config { dir, address, .. } = config;
+
+    // A mistyped path must not leave a directory behind.
+    if mode == Mode::Open && matches!(dir.try_exists(), Ok(false)) {
+        return Err(ServerError::NoMember(dir.clone()));
+    }
+
+    let locked = LockedDir::open(dir)?;
+    if mode != Mode::Open {
+        member::check_is_empty(&locked.files).map_err(|source| member_error(dir, source))?;
+        return Ok((locked, None));
+    }
+
+    let marker = dir.join(CONFLICT_FILE);
+    if marker.exists() {
+        return Err(ServerError::Conflict(marker));
+    }
+
+    let stored =
+        Identity::read(&locked.files).map_err(|source| member_error(dir, source))?.member.address;
+    let with_any_port = split_address(&stored).map(|(host, _)| (host, 0));
+
+    // A copy of the directory on another host would vote under the same ID.
+    if stored != *address && split_address(address) != with_any_port {
+        return Err(ServerError::OtherAddress { dir: dir.clone(), stored, given: address.clone() });
+    }
+    Ok((locked, Some(stored)))
+}
+
+/// Binds the socket. If the member's address has port 0, it gets the port that was chosen.
+async fn listen(config: &mut Config) -> Result<TcpListener, ServerError> {
+    let address = config.listen.map_or(config.address.clone(), |socket| socket.to_string());
+    let failed = |source| ServerError::Listen { address: address.clone(), source };
+
+    let listener = TcpListener::bind(&address).await.map_err(failed)?;
+
+    if let Some(host) = config.address.strip_suffix(":0") {
+        config.address = format!("{host}:{}", listener.local_addr().map_err(failed)?.port());
+    }
+    Ok(listener)
+}
+
+/// Closes connections while this is no member yet, so that the other side need not wait.
+async fn turn_away(listener: &TcpListener) -> std::convert::Infallible {
+    while listener.accept().await.is_ok() {}
+
+    std::future::pending().await
+}
+
+/// `None` if the directory has the member's identity.
+async fn new_identity<S: Service>(
+    config: &Config,
+    mode: Mode,
+) -> Result<Option<Identity>, ServerError> {
+    // The highest IDs are reserved by Raft, and so is 0.
+    let id = NodeId(rand::random_range(1..u64::MAX / 2));
+    let member = Peer { id, address: config.address.clone() };
+
+    let peers = config.peers.iter().filter(|peer| **peer != config.address);
+    let peers: Vec<String> = peers.cloned().collect();
+
+    match mode {
+        Mode::Open => Ok(None),
+        Mode::Create => {
+            check_no_group(&peers, config).await?;
+            Ok(Some(Identity::of_new_group(member, rand::random())))
+        }
+        Mode::Join => {
+            let client = Client::<S>::remote(peers, config.tls.clone());
+            let client = client.with_timeout(ADMISSION_TIMEOUT);
+
+            let group = client.change(Change::Join(member.clone())).await;
+            Ok(Some(Identity { member, group: group.map_err(ServerError::Join)? }))
+        }
+    }
+}
+
+/// A first member that has lost its directory must not begin a second group beside its old one.
+async fn check_no_group(peers: &[String], config: &Config) -> Result<(), ServerError> {
+    let greetings =
+        peers.iter().map(|peer| wire::connect(peer, config.tls.as_ref(), &Hello::Client));
+    let welcomes = join_all(greetings).await;
+
+    for (peer, welcome) in peers.iter().zip(welcomes) {
+        match welcome {
+            Ok(_) => return Err(ServerError::GroupExists(peer.clone())),
+            Err(source) if source.is_permanent() => {
+                return Err(ServerError::UnknownPeer { address: peer.clone(), source });
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ServerError> + Send + 'static,
+) -> Result<T, ServerError> {
+    tokio::task::spawn_blocking(work).await.map_err(ServerError::Panic)?
+}
+
+fn member_error(dir: &std::path::Path, source: norn_replica::Error) -> ServerError {
+    match source {
+        norn_replica::Error::NoMember => ServerError::NoMember(dir.to_owned()),
+        source => ServerError::Member { dir: dir.to_owned(), source },
+    }
+}

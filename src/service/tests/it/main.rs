@@ -1,0 +1,8 @@
+//! Groups of real servers in one process, on sockets and files.
+
+mod calls;
+mod connections;
+mod group;
+mod members;
+mod stored_data;
+mod tls;
