@@ -100,6 +100,11 @@ pub fn nornbackup_path() -> &'static Path {
     PATH.get_or_init(|| find_program("nornbackup"))
 }
 
+/// The manual's example of a replicated service, of the same build.
+pub fn ledger_path() -> PathBuf {
+    find_program("ledger")
+}
+
 /// `nornbench` of the same build.
 pub fn nornbench_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();

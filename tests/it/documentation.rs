@@ -7,4 +7,5 @@ pub(crate) mod help_examples;
 pub(crate) mod manual;
 pub(crate) mod pages;
 pub(crate) mod production_clients;
+mod replicated_service;
 mod rust_blocks;

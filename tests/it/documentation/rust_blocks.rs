@@ -8,9 +8,17 @@ mod compiled;
 
 use std::path::Path;
 
-/// The second needs `--cfg madsim`, so the step `cluster-tier` of `.ci/run` compiles it.
-const COMPILED: [&str; 2] =
-    [include_str!("rust_blocks/compiled.rs"), include_str!("../../../sim/examples/manual.rs")];
+const COMPILED: [&str; 7] = [
+    include_str!("rust_blocks/compiled.rs"),
+    // This needs `--cfg madsim`, so the step `cluster-tier` of `.ci/run` compiles it.
+    include_str!("../../../sim/examples/manual.rs"),
+    // Tests of their own crates run these.
+    include_str!("../../../src/mvcc/examples/history.rs"),
+    include_str!("../../../src/raft/examples/three_nodes/replica.rs"),
+    include_str!("../../../src/replica/examples/three_replicas.rs"),
+    include_str!("../../../src/service/ledger/ledger.rs"),
+    include_str!("../../../src/service/ledger/main.rs"),
+];
 
 fn without_indentation(code: &str) -> String {
     code.lines().flat_map(|line| [line.trim(), "\n"]).collect()

@@ -79,3 +79,12 @@ const BATCH_RECORDS: Knob<usize> = Knob::new(256, 1..=16);
 fn rare_condition(trailer: u32, expected: u32) {
     sometimes!("a snapshot's checksum differs at its receiver", trailer != expected);
 }
+
+async fn service_with_tls<Ledger: norn_service::Service>() -> Result {
+    use norn_service::{Client, Config, Server};
+
+    let tls = norn_service::Tls::from_pem_files("ca.pem", "n1.pem", "n1.key")?;
+    let server = Server::<Ledger>::open(Config::new("data", "n1:7001").tls(tls.clone())).await?;
+    let client = Client::<Ledger>::with_tls(["n1:7001", "n2:7001", "n3:7001"], tls);
+    Ok(())
+}
