@@ -4,11 +4,15 @@ use std::time::Duration;
 
 use madsim::time::sleep;
 use norn_harness::failure::CheckResult;
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, Host};
 
 use super::follower::{check_writes, recover_in_place};
 use super::site::Site;
 use super::tools::Tool;
+use crate::cluster_tier::auto::operator;
+use crate::workload;
 
 /// An outage that outlasts every timeout of a member.
 const LONG_OUTAGE: Duration = Duration::from_secs(15);
@@ -119,10 +123,18 @@ pub(super) async fn recover_older_survivor(site: &mut Site) -> CheckResult {
     let newer = hosts[1];
     let lost = &hosts[2..];
 
+    let term_before = term_of_a_write(newer).await;
     site.stop(older);
-    let committed = |host| site.deployment.volume(&site.deployment.pod(host)).committed_index;
-    let last = site.deployment.volume(&site.deployment.pod(older)).last_index;
-    site.expect(CHECKS_FIRST, "there are more writes", || committed(newer) > last + 20).await?;
+    let term_after = term_of_a_write(newer).await;
+
+    // Within one term, the older log is a prefix that lacks the second write. The newer member has
+    // not stored that this write is committed, so it will not apply it after its restart.
+    let lacks_last_write = term_before.is_some() && term_before == term_after;
+    if !lacks_last_write || site.rng.chance_permille(500) {
+        let committed = |host| site.deployment.volume(&site.deployment.pod(host)).committed_index;
+        let last = site.deployment.volume(&site.deployment.pod(older)).last_index;
+        site.expect(CHECKS_FIRST, "there are more writes", || committed(newer) > last + 20).await?;
+    }
 
     site.stop_all(&hosts);
     site.keep_only_writes_on(&[newer]);
@@ -140,6 +152,14 @@ pub(super) async fn recover_older_survivor(site: &mut Site) -> CheckResult {
     }
     site.start(older);
     site.observe(CHECKS_FIRST, "the member waits", || site.status(older).is_none()).await
+}
+
+/// Writes a key that no check reads. `None` if the write is not acknowledged.
+async fn term_of_a_write(host: Host) -> Option<u64> {
+    let put = workload::put(&"last".into(), &"v".into(), 0);
+    let response: pb::PutResponse = operator::call(host, Method::Put, &put).await?;
+
+    Some(response.header?.raft_term)
 }
 
 /// The operator follows the steps for one host on two, at about the same time.
