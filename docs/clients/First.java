@@ -1,4 +1,4 @@
-// Maven: io.etcd:jetcd-core:0.8.5
+// Maven: io.etcd:jetcd-core:0.8.7
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
 import io.etcd.jetcd.options.WatchOption;

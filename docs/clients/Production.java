@@ -1,4 +1,4 @@
-// Maven: io.etcd:jetcd-core:0.8.5
+// Maven: io.etcd:jetcd-core:0.8.7
 //
 // A worker that registers itself under a lease, and follows the keys under /config/.
 // Set ENDPOINTS (https URLs, separated by commas), CA_FILE, APP_USER and APP_PASSWORD.

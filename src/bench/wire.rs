@@ -346,7 +346,7 @@ impl GrpcConnection {
             }
             SETTINGS if flags & ACK == 0 => {
                 write_frame_header(output, 0, SETTINGS, ACK, 0);
-                for setting in body.chunks_exact(6) {
+                for setting in body.as_chunks::<6>().0 {
                     // SETTINGS_MAX_CONCURRENT_STREAMS.
                     if let [0, 3, a, b, c, d] = *setting {
                         self.streams_max = u32::from_be_bytes([a, b, c, d]) as usize;

@@ -163,7 +163,7 @@ impl Connection {
         }
 
         let one_more = |streams| self.fits(kind, streams).then_some(streams + 1);
-        self.keepalive.streams.fetch_update(Relaxed, Relaxed, one_more).ok()?;
+        self.keepalive.streams.try_update(Relaxed, Relaxed, one_more).ok()?;
         Some(OpenCallGuard { keepalive: Arc::clone(&self.keepalive), kind })
     }
 

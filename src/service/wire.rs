@@ -56,7 +56,7 @@ pub(crate) struct Welcome {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    let mut frame = postcard::to_allocvec(value).expect("plain data is encodable");
+    let mut frame = postcard::to_vec(value).expect("plain data is encodable");
 
     frame.extend(crc32c::crc32c(&frame).to_le_bytes());
     frame.into()

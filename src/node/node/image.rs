@@ -6,6 +6,7 @@ use norn_raft::NodeId;
 use norn_storage::DiskBatch;
 use norn_storage::revlog::{RevisionLog, Table};
 use norn_words::{DecodeError, Image, decode};
+use serde::de::Error as _;
 
 use crate::auth::{AuthStore, Credentials};
 use crate::backend::Backend;
@@ -288,7 +289,7 @@ impl<R: Reader> Node<R> {
 
 fn check_consumed(from: &Bytes) -> Result<(), DecodeError> {
     if !from.is_empty() {
-        return Err(DecodeError::DeserializeBadEncoding);
+        return Err(DecodeError::TrailingBytes);
     }
     Ok(())
 }
@@ -344,7 +345,7 @@ fn restore_auth<R: Reader>(
         values(Table::AuthUsers),
         values(Table::AuthRoles),
     )
-    .map_err(|_| DecodeError::DeserializeBadEncoding)?;
+    .map_err(|_| DecodeError::custom("the tables have no valid users and roles"))?;
 
     auth.resume_tokens(decode(from)?);
     Ok(auth)

@@ -61,7 +61,7 @@ impl Identity {
     }
 
     pub(super) fn write(&self, disk: &mut impl Disk) -> Result<(), DiskError> {
-        let mut content = postcard::to_allocvec(&(FORMAT, self)).expect("plain data is encodable");
+        let mut content = postcard::to_vec(&(FORMAT, self)).expect("plain data is encodable");
         content.extend(crc32c::crc32c(&content).to_le_bytes());
 
         let file = FileName::new("member.next");

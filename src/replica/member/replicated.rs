@@ -25,7 +25,7 @@ pub struct Batch {
 
 impl Batch {
     pub(super) fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("plain data is encodable").into()
+        postcard::to_vec(self).expect("plain data is encodable").into()
     }
 
     /// # Errors
@@ -108,7 +108,7 @@ impl<S: Service> StateMachine for Replicated<S> {
     }
 
     fn save(&self) -> Bytes {
-        let mut snapshot = postcard::to_allocvec(&self.records).expect("plain data is encodable");
+        let mut snapshot = postcard::to_vec(&self.records).expect("plain data is encodable");
 
         if let Err(error) = rmp_serde::encode::write_named(&mut snapshot, &self.service) {
             panic!("the state cannot be serialized: {error}");

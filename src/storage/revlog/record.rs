@@ -81,8 +81,8 @@ impl Slot {
     pub(super) fn encoded(&self) -> [u8; SLOT_BYTES] {
         let words = [self.main_high, self.main_low, self.sub, self.offset, self.len & !DEAD];
         let mut bytes = [0; SLOT_BYTES];
-        for (field, word) in bytes.chunks_exact_mut(4).zip(words) {
-            field.copy_from_slice(&word.to_le_bytes());
+        for (field, word) in bytes.as_chunks_mut().0.iter_mut().zip(words) {
+            *field = word.to_le_bytes();
         }
         bytes
     }

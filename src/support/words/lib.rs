@@ -21,11 +21,12 @@ pub use primitives::{
 pub const TEMPORARY_INFIX: &str = ".tmp.norn-";
 
 /// The bytes are not the encoding of the expected type.
-pub type DecodeError = postcard::Error;
+pub type DecodeError =
+    postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>;
 
 /// Appends the encoding of a value.
 pub fn encode(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
-    *out = postcard::to_extend(value, std::mem::take(out)).expect("every length is known");
+    postcard::to_extend(value, out).expect("every length is known");
 }
 
 /// Decodes a value from the front of `from`.

@@ -177,6 +177,6 @@ fn wildcards_serve_ipv4_on_a_kernel_without_ipv6() {
     let dir = tempfile::tempdir().unwrap();
     let wrapper = dir.path().join("without-ipv6");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/it/without_ipv6.c");
-    run(Command::new("cc").arg(source).arg("-o").arg(&wrapper), TIMEOUT).ok();
+    run(Command::new("cc").args(["-std=c23", source]).arg("-o").arg(&wrapper), TIMEOUT).ok();
     assert_wildcards_serve_ipv4(Some(&wrapper));
 }

@@ -70,7 +70,10 @@ impl ApiserverAccess {
         let certificate = certificate.map_err(|error| error.to_string())?;
         let key = key.map_err(|error| error.to_string())?;
 
-        let config = ClientConfig::builder()
+        let provider = rustls::crypto::aws_lc_rs::default_provider();
+        let config = ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
             .with_root_certificates(roots)
             .with_client_auth_cert(vec![certificate], key)
             .map_err(|error| error.to_string())?;

@@ -216,7 +216,7 @@ fn serve_odd_bucket(
     } else if head.starts_with("PUT") {
         objects.insert(path.to_owned(), body);
         (200, Vec::new())
-    } else if failures.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
+    } else if failures.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
         (503, Vec::new())
     } else if path.contains("list-type") {
         let rest = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";

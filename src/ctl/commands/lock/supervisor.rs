@@ -104,7 +104,7 @@ async fn run(program: &OsStr, args: &[OsString]) -> CommandResult {
         // A command that has ended during a pause of this process may have outlived the lock.
         biased;
         () = wait_for_loss(&mut pipe, left_ms) => {
-            descendants::kill_all(Some(child).filter(|_| status.is_none()), &[]);
+            descendants::kill_all(status.is_none().then_some(child), &[]);
             failed(LOST)
         }
         result = wait_for_command(child, &mut exits, &mut status) => result,

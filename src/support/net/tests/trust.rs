@@ -112,12 +112,12 @@ fn verifies_leaf_usage_validity_and_names() {
         ),
         (|params| params.not_before = date_time_ymd(2040, 1, 1), "is before 2040-01-01T00:00:00Z"),
         (
-            |params| params.subject_alt_names.truncate(0),
+            |params| params.subject_alt_names.clear(),
             "x509: certificate is not valid for any names, but wanted to match localhost",
         ),
         (
             |params| {
-                params.subject_alt_names.truncate(0);
+                params.subject_alt_names.clear();
                 params.distinguished_name.push(DnType::CommonName, "localhost");
             },
             "x509: certificate relies on legacy Common Name field, use SANs instead",

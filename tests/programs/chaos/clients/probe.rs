@@ -51,7 +51,7 @@ impl AvailabilityProber {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-        for turn in 0.. {
+        for turn in 0..=usize::MAX {
             ticks.tick().await;
 
             let member = turn % clients.len();
