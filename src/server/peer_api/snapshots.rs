@@ -90,7 +90,8 @@ pub(super) fn serve_state(core: &Core, id: &str) -> Response<Body> {
 
     match id.and_then(|id| directories.state(id)) {
         Some(state) if state.is_resumable() && accepts_segments => page(200, PLAIN, body),
-        Some(TransferState::Receiving) => page(503, PLAIN, body),
+        // A proxy may replace the body of an error.
+        Some(TransferState::Receiving) => page(202, PLAIN, body),
         _ => page(404, PLAIN, "there is no such transfer\n"),
     }
 }

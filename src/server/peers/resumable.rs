@@ -10,8 +10,8 @@
 //!    [acknowledges](acknowledgement) the bytes that have arrived. So the leader retains all that
 //!    the member lacks, however much the kernels and proxies between them buffer.
 //! 4. After a failure, the leader polls that path. Status 200 means that the member has a part, 409
-//!    that it is starting, and 503 that it has not noticed the failure yet. Any other server error
-//!    may be a proxy's. Any other status ends the transfer.
+//!    that it is starting, and 202 that it has not noticed the failure yet. A server error may
+//!    be a proxy's. Any other status ends the transfer.
 //! 5. The leader posts again, and skips the segments' bytes up to a position shortly before the
 //!    last acknowledged byte. The member first compares its part with the checksum of that
 //!    position.

@@ -216,7 +216,7 @@ impl<L: LocalMember> SnapshotSender<L> {
                     self.record_acknowledgement(&body);
                     return Some(url);
                 }
-                Ok((409 | 500..=599, _)) | Err(_) => {}
+                Ok((202 | 409 | 500..=599, _)) | Err(_) => {}
                 Ok(_) => return None,
             }
         }
