@@ -9,6 +9,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
+
 /// The largest quantum of a stream with a synced watcher. Sending two quanta takes a third of a
 /// second at 50 Mbit/s.
 const LIVE_QUANTUM_BYTES: usize = 1 << 20;
@@ -22,17 +24,18 @@ pub(super) const GROUP_GAP_REVISIONS: i64 = 16;
 const GRACE_STEPS_MAX: usize = 64;
 
 /// Lets a stream fill itself from history that is compacted, but not removed yet. The grace ends
-/// when the stream is full.
+/// when the stream is full, but not while a pause of the server excuses its lag.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Grace {
     /// The compacted revision before the grace began.
     pub(super) compacted: i64,
     pub(super) steps_left: usize,
+    pub(super) excused_until: Time,
 }
 
 impl Grace {
-    pub(super) fn new(compacted: i64) -> Grace {
-        Grace { compacted, steps_left: GRACE_STEPS_MAX }
+    pub(super) fn new(compacted: i64, excused_until: Time) -> Grace {
+        Grace { compacted, steps_left: GRACE_STEPS_MAX, excused_until }
     }
 }
 

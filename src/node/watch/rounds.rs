@@ -24,6 +24,8 @@ const ROUND_MS_MAX: u64 = 400;
 /// The average events per response from which synced watchers wait for the next round. Without
 /// rounds, such a stream would carry 40,000 responses a second or more.
 const BATCH_EVENTS_MIN: u64 = 4;
+/// The time that a client gets to read what a pause has withheld, before a compaction cancels it.
+const EXCUSED_LAG_MS: u64 = 2_000;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Rounds {
@@ -32,6 +34,8 @@ pub(super) struct Rounds {
     paused_until: Option<Time>,
     /// Whether the responses of the last round had at least [`BATCH_EVENTS_MIN`] events on average.
     has_large_batches: bool,
+    /// The end of the last pause.
+    last_pause_end: Option<Time>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -53,6 +57,11 @@ impl Rounds {
         self.is_paused() && self.has_large_batches
     }
 
+    /// Until when a lag of the stream may be due to a pause, and not to its client.
+    pub(super) fn excuses_lag_until(&self) -> Time {
+        self.last_pause_end.map_or(Time::default(), |end| end + EXCUSED_LAG_MS)
+    }
+
     /// Counts a response. The first one begins a round at the store's `revision`.
     pub(super) fn record_response(&mut self, now: Time, revision: i64, events: u64) {
         let first = Round { began: now, revision, responses: 0, events: 0 };
@@ -71,6 +80,7 @@ impl Rounds {
 
         self.has_large_batches = round.events >= round.responses * BATCH_EVENTS_MIN;
         self.paused_until = (next_round > now).then_some(next_round);
+        self.last_pause_end = self.paused_until.or(self.last_pause_end);
         self.paused_until
     }
 

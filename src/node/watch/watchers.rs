@@ -142,18 +142,21 @@ impl Watchers {
             || self.graces.values().any(|grace| grace.compacted < compaction)
     }
 
-    /// Gives a [`Grace`] to the streams that a compaction overtakes although they are not full. The
-    /// compacted revision has moved from `before` to `compacted`.
+    /// Gives a [`Grace`] to the streams that a compaction overtakes although they are not full, or
+    /// after a pause. The compacted revision has moved from `before` to `compacted`.
     pub(crate) fn on_compaction(&mut self, before: i64, compacted: i64) {
         for (stream, state) in &mut self.streams {
             // `i64::MIN` is the lowest watch id, so the range selects by revision alone.
             let overtaken = (*stream, before, i64::MIN)..(*stream, compacted, i64::MIN);
-            if state.responses.has_capacity(&self.outbox)
+            let excused_until = state.rounds.excuses_lag_until();
+            let is_excused = self.outbox.now < excused_until;
+
+            if (is_excused || state.responses.has_capacity(&self.outbox))
                 && self.catching_up.range(overtaken).next().is_some()
             {
                 state.replay = ReplayPacer::default();
                 state.rounds = Rounds::default();
-                self.graces.entry(*stream).or_insert(Grace::new(before));
+                self.graces.entry(*stream).or_insert(Grace::new(before, excused_until));
                 self.can_catch_up.insert(*stream);
             }
         }
@@ -408,6 +411,11 @@ impl Watchers {
     /// events since the last tick.
     pub fn tick(&mut self, now: Time, header: &Header) {
         self.outbox.now = now;
+
+        // No catch-up step visits a full stream, so its grace must end here.
+        let can_catch_up = &self.can_catch_up;
+        self.graces
+            .retain(|stream, grace| now < grace.excused_until || can_catch_up.contains(stream));
 
         // Drop the cached events if no streamed response makes progress: they do not count against
         // the streams' byte limits.

@@ -458,6 +458,50 @@ fn compaction_does_not_cancel_a_paced_replay_that_fits_into_its_stream() {
     assert!(cancelled.map(|response| response.watch_id).eq([2]));
 }
 
+/// The watchers outnumber the responses that a stream may have in flight.
+#[test]
+fn compaction_cancels_watchers_after_a_pause_only_if_their_client_stops_reading() {
+    const WATCHERS: usize = 2_000;
+    let stream = StreamId(1);
+
+    let read_for = |world: &mut TestCluster, id, ms| {
+        let mut responses = Vec::new();
+        for _ in 0..ms {
+            responses.extend(world.take_watch_responses(id));
+            world.input(id, NodeInput::WatchDrained { stream, count: usize::MAX });
+            world.run(1);
+        }
+        responses
+    };
+
+    for is_reading in [true, false] {
+        let (mut world, id) = filled(0, 0, |_| {});
+        world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+        for _ in 0..WATCHERS {
+            add_watcher(&mut world, id, "k", "", 0);
+            read_for(&mut world, id, 1);
+        }
+
+        world.put(id, "k", "1");
+        assert_eq!(read_for(&mut world, id, 60).len(), WATCHERS);
+
+        world.put(id, "k", "2");
+        let compaction =
+            pb::CompactionRequest { revision: world.put(id, "k", "3"), physical: false };
+        world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
+
+        if !is_reading {
+            world.run(5_000);
+        }
+
+        let responses = read_for(&mut world, id, 1_000);
+        let events: usize = responses.iter().map(|response| response.events.len()).sum();
+
+        assert_eq!(responses.iter().any(|response| response.canceled), !is_reading);
+        assert_eq!(events == 2 * WATCHERS, is_reading);
+    }
+}
+
 #[test]
 fn previous_values_and_many_short_replays_are_paced_too() {
     let (mut world, id) = filled(200, 50_000, |_| {});

@@ -16,6 +16,7 @@ use crate::watch::events::{EncodedEvent, read_history, select_events};
 use crate::watch::limits::WatchLimits;
 use crate::watch::part::{WatchOutput, WatchPart};
 use crate::watch::replay::GROUP_GAP_REVISIONS;
+use crate::watch::replay::Grace;
 use crate::watch::responses::{EventResponseEncoder, encode_response};
 use crate::watch::stream::WatcherId;
 
@@ -329,15 +330,20 @@ impl Watchers {
         limits
     }
 
-    /// Removes a stream from `can_catch_up`, and ends its grace, if it is full, is paused or has
-    /// caught up. Returns whether it was removed.
+    /// Removes a stream from `can_catch_up`, if it is full, is paused or has caught up. That ends
+    /// its grace, unless its lag is excused. Returns whether it was removed.
     fn unlist_if_idle(&mut self, stream: StreamId) -> bool {
         let may_catch_up = self.streams[&stream].may_catch_up(&self.outbox);
         if may_catch_up && self.lagging(stream).next().is_some() {
             return false;
         }
 
-        self.graces.remove(&stream);
+        let is_excused = |grace: &Grace| self.outbox.now < grace.excused_until;
+        let is_lagging = self.lagging(stream).next().is_some();
+        if !(is_lagging && self.graces.get(&stream).is_some_and(is_excused)) {
+            self.graces.remove(&stream);
+        }
+
         self.can_catch_up.remove(&stream)
     }
 
@@ -347,10 +353,10 @@ impl Watchers {
         let needs_grace =
             self.lagging(stream).next().is_some_and(|(next, _)| next < store.compacted());
         if let Some(grace) = self.graces.get_mut(&stream)
-            && grace.steps_left > 0
+            && (grace.steps_left > 0 || self.outbox.now < grace.excused_until)
             && needs_grace
         {
-            grace.steps_left -= 1;
+            grace.steps_left = grace.steps_left.saturating_sub(1);
             return grace.compacted.max(store.purged());
         }
 
