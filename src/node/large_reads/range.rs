@@ -6,11 +6,13 @@
 //!     └─ no ─> for each scan: sort, measure ──> the length ──> for each scan: read, read ──> done
 //! ```
 
+use std::mem::{Discriminant, discriminant};
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use norn_knobs::Knob;
-use norn_mvcc::{RangeScan, SortTarget};
+use norn_mvcc::{RangeScan, SortOrder, SortTarget};
 
 use super::layout::{Item, Layout, Pairs};
 use crate::backend::{LimitedError, LimitedValues, ReadLimits, ReadView, Unread};
@@ -148,7 +150,7 @@ impl LargeRange {
         self.would_block = false;
         let step = match self.stage {
             ReadStage::Reading => self.read(view),
-            _ => self.measure(view),
+            _ => self.measure_some(view),
         };
         step.map_err(|error| self.client_error(error))
     }
@@ -157,6 +159,32 @@ impl LargeRange {
     /// not get an error that says otherwise.
     fn client_error(&self, error: Error) -> Error {
         if self.is_write && error == Error::Compacted { Error::Timeout } else { error }
+    }
+
+    /// Measures short scans together, because each step costs its host a switch of threads.
+    fn measure_some<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
+        let mut keys_left = self.records_per_step;
+
+        loop {
+            let cost = self.layout.0[self.position..].iter().find_map(|item| match item {
+                Item::Pairs(pairs) => Some(cost_in_keys(&pairs.scan, view)),
+                _ => None,
+            });
+
+            let progress_before = self.progress();
+            let step = self.measure(view)?;
+            keys_left = keys_left.saturating_sub(cost.unwrap_or(usize::MAX));
+
+            let is_spent = keys_left == 0 || self.progress() == progress_before;
+            if is_spent || !matches!(step, RangeStep::Pending) {
+                return Ok(step);
+            }
+        }
+    }
+
+    /// This changes whenever a scan completes a stage.
+    fn progress(&self) -> (usize, Discriminant<ReadStage>) {
+        (self.position, discriminant(&self.stage))
     }
 
     /// Sorts or measures a part of the current scan. After the last scan, returns the length.
@@ -216,17 +244,20 @@ impl LargeRange {
         Ok(RangeStep::Pending)
     }
 
-    /// Encodes the items up to the next scan, and some of its pairs.
+    /// Encodes some items: short scans together, or some pairs of a long one.
     fn read<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
         let mut writer = Writer::default();
+        let mut keys_left = self.records_per_step;
+
         while let Some(item) = self.layout.0.get_mut(self.position) {
             match item {
                 Item::Encoded(encoded) => writer.raw(encoded),
                 Item::Open { field, bytes } => writer.begin_message(*field, *bytes),
                 Item::Close => {}
                 Item::Pairs(pairs) => {
+                    let cost = cost_in_keys(&pairs.scan, view);
                     let mut kvs = Vec::new();
-                    let read = read_step(&mut pairs.scan, view, self.records_per_step, &mut kvs)?;
+                    let read = read_step(&mut pairs.scan, view, keys_left, &mut kvs)?;
                     writer
                         .reserve(kvs.iter().map(|kv| field_bytes(kv.len() as u64) as usize).sum());
                     for kv in &kvs {
@@ -239,7 +270,13 @@ impl LargeRange {
                         while !pairs.scan.free_incrementally(self.records_per_step) {}
                         self.position += 1;
                     }
-                    break;
+
+                    keys_left = keys_left.saturating_sub(cost.max(kvs.len()));
+                    let is_spent = keys_left == 0 || writer.len() >= STEP_BYTES_MAX.get() / 4;
+                    if read != Some(true) || is_spent {
+                        break;
+                    }
+                    continue;
                 }
             }
             self.position += 1;
@@ -270,6 +307,18 @@ impl LargeRange {
             _ => true,
         })
     }
+}
+
+/// What a scan takes of a step that it shares with others. Only for a short scan in the order of its
+/// keys is that known.
+fn cost_in_keys<R: Reader>(scan: &RangeScan, view: &ReadView<'_, R>) -> usize {
+    let request = scan.request();
+    let is_current = request.revision <= 0 || request.revision == view.store.current();
+
+    let is_in_order =
+        request.sort_target == SortTarget::Key && request.sort_order != SortOrder::Descend;
+
+    if is_current && is_in_order { scan.keys_to_visit(view.store) + 1 } else { usize::MAX }
 }
 
 /// Appends up to `records` more pairs of a scan, within [`STEP_BYTES_MAX`]. Returns whether the
