@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_tests::command::nornbench_path;
-use norn_tests::http::get;
+use norn_tests::http::{exchange_with, get};
 use norn_tests::poll::{until, until_async};
 use norn_tests::req;
 use norn_tests::{Cluster, Server, ServerSetup};
@@ -85,6 +85,18 @@ fn describe_family(page: &MetricsPage, name: &str) -> String {
     let labels = page.labels.get(name).into_iter().flatten().cloned().collect();
     let bounds = page.bounds.get(name).cloned().unwrap_or_default();
     format!("{name} {} {} {}", page.types[name], or_none(labels), or_none(bounds))
+}
+
+#[test]
+fn scrape_is_compressed_for_a_client_that_asks() {
+    let server = Server::start();
+    let headers = [("Accept-Encoding", "zstd, gzip")];
+
+    let response = exchange_with(&server.client_address(), "GET", "/metrics", &headers, b"");
+    assert_eq!(response.header("content-encoding"), Some("gzip"));
+
+    let text = std::io::read_to_string(flate2::read::GzDecoder::new(&response.body[..])).unwrap();
+    assert!(text.contains("etcd_server_has_leader 1") && response.body.len() < text.len() / 5);
 }
 
 #[test]

@@ -1,11 +1,14 @@
 //! HTTP requests of clients, browsers and dashboards: health, version, metrics, and calls as JSON.
 
+use std::io::Read as _;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use flate2::Compression;
+use flate2::read::GzEncoder;
 use http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    HeaderValue, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT_ENCODING, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
+    ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_ENCODING, HeaderValue, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{Method as HttpMethod, Request, Response, StatusCode};
 use norn_node::{Error, Method};
@@ -105,9 +108,27 @@ pub(crate) async fn serve_status_endpoints<B>(
         StatusPage::Init => page(409, PLAIN, "it serves clients\n"),
         StatusPage::Metrics => {
             let text = crate::telemetry::metrics::render(&**core);
-            page(200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores", text)
+            serve_metrics(request.headers(), text)
         }
     }
+}
+
+/// Prometheus asks for gzip, which shrinks a scrape to about a tenth.
+fn serve_metrics(request: &http::HeaderMap, text: String) -> Response<Body> {
+    const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
+
+    let accepted = request.get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
+    if !accepted.is_some_and(|list| list.split(',').any(|coding| coding.trim() == "gzip")) {
+        return page(200, CONTENT_TYPE, text);
+    }
+
+    let mut compressed = Vec::new();
+    let mut encoder = GzEncoder::new(text.as_bytes(), Compression::fast());
+    encoder.read_to_end(&mut compressed).expect("a read from memory cannot fail");
+
+    let mut response = page(200, CONTENT_TYPE, compressed);
+    response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    response
 }
 
 fn not_found() -> Response<Body> {
