@@ -118,7 +118,7 @@ async fn run_controller(deployment: &Rc<Deployment>, rng: &mut Rng) {
 /// Writes new keys to any pod of an installation, and records which cluster has acknowledged each.
 async fn write_keys(installation: usize, mut rng: Rng) {
     let deployment = deployment();
-    for number in 0_u64.. {
+    for number in 0..=u64::MAX {
         sleep(Duration::from_micros(rng.heavy_tailed(WRITE_PAUSE_US))).await;
         let pods = deployment.hosts(|pod| pod.installation == installation && pod.status.is_some());
         if pods.is_empty() {

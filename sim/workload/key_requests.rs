@@ -189,7 +189,7 @@ impl KeyRequests<'_> {
             target: if self.is_invalid() { self.variant(5) } else { target.into() },
             key,
             range_end,
-            target_union: Some(operand).filter(|_| !self.is_invalid()),
+            target_union: (!self.is_invalid()).then_some(operand),
         }
     }
 
@@ -214,6 +214,6 @@ impl KeyRequests<'_> {
             4 if depth < DEPTH_MAX => Request::RequestTxn(self.txn(depth + 1)),
             _ => Request::RequestRange(self.range()),
         };
-        pb::RequestOp { request: Some(request).filter(|_| !self.is_invalid()) }
+        pb::RequestOp { request: (!self.is_invalid()).then_some(request) }
     }
 }

@@ -155,7 +155,7 @@ impl RebuildFaults {
 
     /// Writes one key after the other, each of them once, at any new member.
     async fn write(self: Rc<RebuildFaults>, mut rng: Rng) {
-        for number in 0.. {
+        for number in 0..=u64::MAX {
             madsim::time::sleep(POLL_INTERVAL).await;
             let hosts = self.hosts();
             let key = Bytes::from(format!("new/{number}"));

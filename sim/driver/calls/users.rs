@@ -94,7 +94,7 @@ impl CallGenerator {
         let past = self.past(model);
         let (key, range_end) = self.keys(&past, true).key_range();
         let perm = Permission { perm_type: *self.rng.pick(&[0, 1, 2, 2]), key, range_end };
-        let perm = Some(perm).filter(|_| self.rng.chance_permille(970));
+        let perm = self.rng.chance_permille(970).then_some(perm);
         Request::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest { name, perm })
     }
 

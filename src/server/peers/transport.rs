@@ -596,7 +596,7 @@ impl Transport {
     async fn probe(self: Rc<Self>, local: Rc<impl LocalMember>, peer: u64) {
         let drift = ClockDriftLog::new(peer);
 
-        for attempt in 0.. {
+        for attempt in 0..=usize::MAX {
             time::sleep(PROBE_INTERVAL).await;
             let Some(url) = self.url_for_attempt(peer, attempt) else { continue };
 

@@ -366,7 +366,7 @@ mod tests {
         let mut damaged = member(1, 2, &[writes(2..=77, 0)], 77);
         damaged.is_damaged = true;
         damaged.has_gaps = true;
-        damaged.lost_revisions = vec![41..=53];
+        damaged.lost_revisions.push(41..=53);
 
         // The backup has compacted those writes, but still has their effects.
         for (last, in_gaps, chosen) in [(77, 13, SECOND), (45, 5, None), (30, 0, FIRST)] {
@@ -380,7 +380,7 @@ mod tests {
     #[test]
     fn gap_across_a_recovery_has_only_its_writes() {
         let mut damaged = recovered(2, 10, RECOVERED_AT, 50);
-        damaged.lost_revisions = vec![9..=RECOVERED_AT + 3];
+        damaged.lost_revisions.push(9..=RECOVERED_AT + 3);
 
         assert_eq!(damaged.count_lost_until(RECOVERED_AT + 50), 5);
         assert_eq!(damaged.count_lost_until(10), 2);

@@ -78,11 +78,11 @@ async fn wiped_initial_member_does_not_vote() {
 #[tokio::test]
 async fn wiped_member_rejoins_after_remove_and_add() {
     let mut cluster = cluster_with_wiped_member().await;
-    for slot in 0..2 {
-        cluster.servers[slot].launch();
+    for server in &mut cluster.servers[..2] {
+        server.launch();
     }
-    for slot in 0..2 {
-        cluster.servers[slot].wait_ready();
+    for server in &mut cluster.servers[..2] {
+        server.wait_ready();
     }
     let client = cluster.servers[0].client();
     let members = client.member_list().await.unwrap().members;
@@ -219,15 +219,14 @@ async fn divergent_data_at_same_revision_is_reported() {
 async fn a_new_cluster_starts_in_place_of_an_old_one() {
     let mut cluster = Cluster::start(3);
     cluster.leader().await;
-    for slot in 0..2 {
-        let server = &mut cluster.servers[slot];
+    for server in &mut cluster.servers[..2] {
         server.kill();
         server.wipe();
         server.setup.flags.push("--initial-cluster-token=another".to_owned());
         server.launch();
     }
-    for slot in 0..2 {
-        cluster.servers[slot].wait_ready();
+    for server in &mut cluster.servers[..2] {
+        server.wait_ready();
     }
     let client = cluster.servers[0].client();
     until_async("a write", TIMEOUT, async || client.put(put("a", "1")).await.ok()).await;

@@ -289,8 +289,8 @@ fn old_majority_stops_for_a_restored_snapshot() {
     restore(&mut site, 0, &alone, "restore-1");
     site.hosts[0].start();
 
-    for host in 1..3 {
-        site.hosts[host].launch();
+    for host in &mut site.hosts[1..3] {
+        host.launch();
     }
     for host in 1..3 {
         wait_until_superseded(&site, host);

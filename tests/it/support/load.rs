@@ -23,7 +23,7 @@ fn key(number: u64) -> String {
 }
 
 async fn write_forever(client: Client, acknowledged: Arc<AtomicU64>) {
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         while client.put(put(&key(number), "v")).await.is_err() {
             tokio::time::sleep(RETRY_DELAY).await;
         }

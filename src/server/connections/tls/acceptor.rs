@@ -86,7 +86,7 @@ struct HandshakeFailure {
     /// The cluster that the other side has claimed to belong to.
     cluster: Option<u64>,
     server_name: String,
-    names: Option<CertNames>,
+    names: Option<Box<CertNames>>,
     error: String,
     cause: Cause,
 }
@@ -226,7 +226,7 @@ impl Acceptor {
                 let stream = MaybeTlsStream::tls(stream, trust);
                 misplaced = Some(MisplacedPeer { stream, error: failure.error.clone() });
 
-                return Err(HandshakeFailure { names: Some(names), ..failure });
+                return Err(HandshakeFailure { names: Some(names.into()), ..failure });
             }
 
             let common_name = names.common_name.filter(|name| !name.is_empty()).map(Arc::from);
