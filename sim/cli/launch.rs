@@ -206,10 +206,14 @@ fn build(
 /// short run than speed.
 fn profile() -> (&'static str, &'static str) {
     let own = std::env::current_exe().unwrap_or_default();
-    let is_debug = own
-        .parent()
-        .is_some_and(|out_dir| out_dir.ends_with("debug") && out_dir.join(".fingerprint").is_dir());
+    let is_debug =
+        own.parent().is_some_and(|out_dir| out_dir.ends_with("debug") && is_cargos(out_dir));
     if is_debug { ("dev", "debug") } else { ("sim", "sim") }
+}
+
+/// Whether cargo builds programs into this directory.
+fn is_cargos(dir: &Path) -> bool {
+    dir.join(".cargo-lock").exists()
 }
 
 /// Directory for these builds: beside this program's own, or, for an installed program, in the
@@ -217,7 +221,7 @@ fn profile() -> (&'static str, &'static str) {
 fn builds() -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| error.to_string())?;
     let profile = own.parent().ok_or("no target directory")?;
-    if !profile.join(".fingerprint").is_dir() {
+    if !is_cargos(profile) {
         let caches = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
         let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache"));
         let caches = caches.or_else(home).ok_or("neither XDG_CACHE_HOME nor HOME is set")?;

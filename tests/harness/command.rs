@@ -125,14 +125,13 @@ fn find_program(name: &str) -> PathBuf {
     program
 }
 
-/// Cargo's directory for the profile of this build. Programs are in it, and tests in its `deps`.
+/// Cargo's directory for the profile of this build. Programs are in it, and tests below it.
 fn profile_dir() -> PathBuf {
-    let mut dir = std::env::current_exe().expect("the path of this program");
-    dir.pop();
-    if dir.ends_with("deps") {
-        dir.pop();
-    }
-    dir
+    let own = std::env::current_exe().expect("the path of this program");
+    let cargos = own.ancestors().find(|dir| dir.join(".cargo-lock").exists());
+
+    // An installed program has the others beside it.
+    cargos.or(own.parent()).expect("a program is in a directory").to_owned()
 }
 
 /// Whether the server under test is a real etcd. A few tests need it, where the two differ by

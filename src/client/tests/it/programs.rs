@@ -1,7 +1,6 @@
 //! Tests of the programs in `examples/`.
 
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use norn_client::Client;
@@ -14,9 +13,10 @@ struct RunningExample {
 }
 
 fn example(name: &str, cluster: &Cluster) -> Command {
-    // Cargo builds examples next to the directory of the test binaries.
+    // The directory of a profile has the examples, and the tests somewhere below it.
     let own = std::env::current_exe().expect("this test");
-    let build: PathBuf = own.ancestors().nth(2).expect("the build's directory").into();
+    let build = own.ancestors().find(|dir| dir.join("examples").is_dir()).expect("a profile");
+
     let mut command = Command::new(build.join("examples").join(name));
     command.env("ENDPOINTS", cluster.endpoints().join(","));
     command
