@@ -1,5 +1,7 @@
 //! String quoting, like Go's `%q` and `encoding/json`.
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
+
 /// Quotes a byte as in the errors of Go's `encoding/json`: the character with that code, in single
 /// quotes.
 pub fn quote_byte(byte: u8) -> String {
@@ -45,12 +47,11 @@ fn push_quoted(out: &mut String, c: char) {
     }
 }
 
-/// Whether Go prints a character unescaped: letters, marks, numbers, punctuation and symbols. Rust
-/// does not escape these either. The character is tested after a letter, because Rust escapes a
-/// combining mark at the start of a string.
+/// Whether Go prints a character unescaped: letters, marks, numbers, punctuation and symbols.
 fn is_printable(c: char) -> bool {
-    matches!(c, ' '..='~')
-        || !['a', c].into_iter().collect::<String>().escape_debug().any(|out| out == '\\')
+    use GeneralCategoryGroup::{Other, Separator};
+
+    matches!(c, ' '..='~') || !matches!(c.general_category_group(), Separator | Other)
 }
 
 /// The inverse of [`quote`], used for transaction commands. Returns `None` if `text` is not a
