@@ -309,8 +309,8 @@ impl LargeRange {
     }
 }
 
-/// What a scan takes of a step that it shares with others. Only for a short scan in the order of its
-/// keys is that known.
+/// What a scan takes of a step that it shares with others. That is known only for the current
+/// revision, in the order of the keys.
 fn cost_in_keys<R: Reader>(scan: &RangeScan, view: &ReadView<'_, R>) -> usize {
     let request = scan.request();
     let is_current = request.revision <= 0 || request.revision == view.store.current();

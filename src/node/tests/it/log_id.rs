@@ -182,6 +182,6 @@ fn acknowledgement_beyond_the_leaders_log_is_reported() {
     let message = Message { from: NodeId(follower), term: raft.term(), index, ..response };
 
     world.input(leader, NodeInput::Message(message));
-    let drops = world.logged(leader, "dropped a raft message");
+    let drops = world.logged(leader, "dropped a message from a peer");
     assert!(drops.iter().any(|drop| drop["reason"].contains("this leader lacks")), "{drops:?}");
 }

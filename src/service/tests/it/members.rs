@@ -132,6 +132,9 @@ async fn leader_hands_over_before_it_stops() {
     let leader = Server::<Notes>::create(config(0)).await.unwrap();
     let follower = Server::<Notes>::join(config(1)).await.unwrap();
 
+    // The follower may have applied its promotion before the leader has.
+    leader.client().with_timeout(TIMEOUT).members().await.unwrap();
+
     let mut changes = follower.leader_changes();
     assert_eq!(changes.next().await, Some(Some(hosts.address(0))));
 
