@@ -63,6 +63,10 @@ impl TestCa {
     }
 
     fn sign(&self, name: &str, params: &CertificateParams) -> CertAndKey {
+        // Python verifies strictly, and demands this extension.
+        let mut params = params.clone();
+        params.use_authority_key_identifier_extension = true;
+
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         CertAndKey {
