@@ -11,6 +11,8 @@ use crate::files::FileError;
 
 /// The directories that a member has, whether Norn or etcd has run on it.
 const MEMBER_PARTS: [&str; 3] = ["wal", "rev", "snap"];
+/// A store with one of these files was intact when other data took its place.
+const KEPT_MARKERS: [&str; 2] = ["contradicted", "replaced"];
 
 /// The files of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +32,22 @@ impl Location {
         } else {
             Location::MovedAside(dir.to_owned())
         }
+    }
+
+    /// The stores in quarantine that may have the last copy of some writes.
+    pub(super) fn kept_stores(&self) -> Vec<PathBuf> {
+        let quarantine = match self {
+            Location::DataDir(path) => path.join("member/quarantine"),
+            Location::MovedAside(path) => path.join("quarantine"),
+        };
+
+        let entries = std::fs::read_dir(quarantine).into_iter().flatten().flatten();
+        let is_marked = |store: &PathBuf| KEPT_MARKERS.iter().any(|name| store.join(name).exists());
+
+        let mut stores: Vec<PathBuf> =
+            entries.map(|entry| entry.path()).filter(is_marked).collect();
+        stores.sort();
+        stores
     }
 
     pub(super) fn path(&self) -> &Path {

@@ -14,6 +14,7 @@ use super::candidate::{self, Candidate, DataLoss};
 use super::contents::{Contents, Precision, Surplus};
 use super::copies::Copies;
 use super::input::RecoveryInput;
+use super::location::Location;
 use super::plan::{RecoveryPlan, Revisions};
 use super::users_choice::GivenUp;
 
@@ -210,6 +211,15 @@ fn describe_loss(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
             "Cluster {:x} has taken the place of this copy's. Its writes are given up, and its \
              members will stop. To see those writes, add a copy of its data to the arguments.",
             successor.cluster
+        );
+    }
+    for store in copies.all().filter_map(RecoveryInput::location).flat_map(Location::kept_stores) {
+        add_line!(
+            text,
+            "Not compared: {}, a store that the other members' data has replaced. If their disks \
+             were rolled back, copy it to member/rev in a new directory, and add that to the \
+             arguments.",
+            store.display()
         );
     }
     for argument in &copies.unusable {

@@ -173,6 +173,10 @@ fn assert_recovery_needs_a_choice(site: &mut Site, kept: &std::path::Path) {
         kept.display()
     ));
 
+    let replaced = site.hosts[2].data_dir();
+    let output = site.run(&format!("nornutl recover {} --data-dir new", replaced.display()));
+    assert!(output.stdout.contains("Not compared: "), "{output:?}");
+
     let copies = format!("{} other-side", site.hosts[0].data_dir().display());
     let output = site.run(&format!("nornutl recover {copies} --data-dir new --yes"));
     assert!(!output.status.success(), "{output:?}");
