@@ -199,7 +199,11 @@ impl<S: Service, T> Member<S, T> {
     pub fn is_sole_founder(&self) -> bool {
         let is_founder = self.identity.member == self.identity.group.first_member;
 
-        is_founder && self.roster.members.len() == 1 && self.roster.removed.is_empty()
+        // After a start, the roster is that of the snapshot until the log is applied.
+        let raft = self.raft();
+        let is_current = raft.is_leader() && raft.pending_conf_index() <= raft.applied();
+
+        is_founder && is_current && self.roster.members.len() == 1 && self.roster.removed.is_empty()
     }
 
     fn is_voter(&self) -> bool {

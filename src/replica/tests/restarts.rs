@@ -1,4 +1,4 @@
-//! The group's time in an idle group whose members restart.
+//! What a member knows after a restart.
 
 use std::time::Duration;
 
@@ -66,16 +66,40 @@ impl Group {
     }
 }
 
-#[test]
-fn idle_time_counts_after_a_restart_of_the_next_leader() {
+/// The second member joins in the time that follows.
+fn group_of_two() -> Group {
     let peer = |id| Peer { id: NodeId(id), address: id.to_string() };
     let first = Identity::of_new_group(peer(1), 7);
 
     let mut group = Group::default();
     group.add(&first);
+    group.run(1);
+    assert!(group.members[0].0.is_sole_founder());
+
     group.members[0].0.request((), Request::Change(Change::Join(peer(2))));
     group.run(1);
     group.add(&Identity { member: peer(2), ..first });
+    group
+}
+
+/// Another group that reaches a sole founder stops it for good.
+#[test]
+fn founder_does_not_count_as_alone_before_it_has_applied_its_log() {
+    let mut group = group_of_two();
+    group.run(2);
+
+    let (founder, disk) = &mut group.members[0];
+    *founder = Member::open(disk, Settings::new(3), group.now).unwrap();
+
+    for _ in 0..5 {
+        assert!(!group.members[0].0.is_sole_founder());
+        group.run(1);
+    }
+}
+
+#[test]
+fn idle_time_counts_after_a_restart_of_the_next_leader() {
+    let mut group = group_of_two();
     group.run(60);
 
     let (second, disk) = &mut group.members[1];
@@ -92,5 +116,5 @@ fn idle_time_counts_after_a_restart_of_the_next_leader() {
 
     let Some(Reply::Value(value)) = group.replies.pop() else { panic!("the write has no output") };
     let time: Duration = decode_value(&value).unwrap();
-    assert!((62..=63).contains(&time.as_secs()), "{time:?}");
+    assert!((63..=64).contains(&time.as_secs()), "{time:?}");
 }
