@@ -14,6 +14,7 @@ use http::{HeaderValue, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
+use norn_go::urls::address;
 use norn_node::{Member, NodeInput, SERVER_VERSION, parse_version};
 use norn_raft::{Message, MessageKind, codec};
 
@@ -132,6 +133,19 @@ struct Peer {
     /// Number of snapshots that were started. Each snapshot begins with another URL, because a
     /// failed transfer cannot read its database again to try the next URL.
     snapshots: usize,
+}
+
+impl Peer {
+    /// An outgoing stream may rest on the proof that an address leads to the member. So the streams
+    /// are closed if an address is withdrawn, and the member must open them again.
+    fn set_urls(&mut self, urls: Vec<String>) {
+        let is_kept = |old: &String| urls.iter().any(|new| address(new) == address(old));
+        if !self.urls.iter().all(is_kept) {
+            self.writers.clear();
+        }
+
+        self.urls = urls;
+    }
 }
 
 impl Drop for Peer {
@@ -259,11 +273,11 @@ impl Transport {
             .borrow_mut()
             .retain(|id, _| !wanted.contains_key(id) && !self.is_removed(*id));
 
-        // Dropping a peer stops its tasks. New URLs matter only for the next connection.
+        // Dropping a peer stops its tasks.
         peers.retain(|id, _| wanted.contains_key(id));
 
         for (id, urls) in wanted {
-            peers.entry(id).or_insert_with(|| self.start_peer(local, id)).urls = urls;
+            peers.entry(id).or_insert_with(|| self.start_peer(local, id)).set_urls(urls);
         }
     }
 
