@@ -17,6 +17,11 @@ const ITEM_BYTES_MIN: usize = 2;
 const COMPARE: u32 = 1;
 const NESTED_TXN: u32 = 4;
 
+/// Whether a transaction is too large to decode only for a log or a trace.
+pub fn has_too_many_items(request: &[u8]) -> bool {
+    check_count(request, 0).is_err()
+}
+
 pub(crate) fn check_count(request: &[u8], ops_max: usize) -> Result<(), Error> {
     let mut left = ITEMS_MAX.max(ops_max.saturating_mul(LISTS));
     if request.len() / ITEM_BYTES_MIN <= left {

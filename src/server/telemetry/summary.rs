@@ -2,7 +2,7 @@
 //! decodes only the requests that it reports.
 
 use bytes::Bytes;
-use norn_node::{Command, Method};
+use norn_node::{Command, Method, has_too_many_items};
 use norn_proto::etcdserverpb::RequestOp;
 use norn_proto::etcdserverpb::request_op::Request;
 
@@ -17,12 +17,13 @@ pub(super) fn decode<M: prost::Message + Default>(message: &Bytes) -> Option<M> 
     M::decode(message.clone()).ok()
 }
 
-/// Decodes a request for keys or leases. `None` for other methods, or if it is malformed.
+/// Decodes a request for keys or leases. `None` for other methods, or if it is malformed or huge.
 pub(super) fn command(method: Method, message: &Bytes) -> Option<Command> {
     match method {
         Method::Range => decode(message).map(Command::Range),
         Method::Put => decode(message).map(Command::Put),
         Method::DeleteRange => decode(message).map(Command::DeleteRange),
+        Method::Txn if has_too_many_items(message) => None,
         Method::Txn => decode(message).map(Command::Txn),
         Method::Compact => decode(message).map(Command::Compaction),
         Method::LeaseGrant => decode(message).map(Command::LeaseGrant),

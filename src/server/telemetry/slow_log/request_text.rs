@@ -5,9 +5,8 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use norn_go::quote;
 use norn_node::{Command, Method};
-use norn_proto::etcdserverpb::TxnRequest;
 
-use crate::telemetry::summary::{command, decode, key_range, txn_operation};
+use crate::telemetry::summary::{command, key_range, txn_operation};
 
 /// Maximum length of the output. A transaction can have thousands of operations.
 const TEXT_MAX: usize = 1_000;
@@ -27,7 +26,7 @@ pub(crate) fn count_operations(method: Method, body: &Bytes, succeeded: bool) ->
     match method {
         Method::Put => 1,
         Method::Txn => {
-            let Some(txn) = decode::<TxnRequest>(body) else { return 0 };
+            let Some(Command::Txn(txn)) = command(method, body) else { return 0 };
             let branch = if succeeded { txn.success } else { txn.failure };
             branch.len() as i64
         }
