@@ -36,11 +36,7 @@ impl Location {
 
     /// The stores in quarantine that may have the last copy of some writes.
     pub(super) fn kept_stores(&self) -> Vec<PathBuf> {
-        let quarantine = match self {
-            Location::DataDir(path) => path.join("member/quarantine"),
-            Location::MovedAside(path) => path.join("quarantine"),
-        };
-
+        let quarantine = self.member_dir().join("quarantine");
         let entries = std::fs::read_dir(quarantine).into_iter().flatten().flatten();
         let is_marked = |store: &PathBuf| KEPT_MARKERS.iter().any(|name| store.join(name).exists());
 

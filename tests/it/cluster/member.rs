@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use norn_tests::cluster::initial_cluster;
 use norn_tests::pb::*;
-use norn_tests::poll::until_async;
+use norn_tests::poll::{until, until_async};
+use norn_tests::port::Port;
 use norn_tests::raw_grpc::{Connection, GrpcStatus, call};
 use norn_tests::req::*;
 use norn_tests::{Cluster, Server, ServerSetup};
@@ -304,6 +305,31 @@ async fn a_member_updates_its_peer_urls() {
     let response = client.member_update(request).await.unwrap();
     assert_eq!(response.members[0].peer_ur_ls, urls);
     assert_eq!(response.members[0].name, "n1");
+}
+
+#[tokio::test]
+async fn new_scheme_keeps_the_streams_and_a_new_address_closes_them() {
+    const LOST: &str = "lost TCP streaming connection";
+
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader().await;
+    let client = cluster.servers[leader].client();
+    let members = client.member_list().await.unwrap().members;
+
+    for member in &members {
+        let peer_ur_ls = vec![member.peer_ur_ls[0].replace("http:", "https:")];
+        client.member_update(MemberUpdateRequest { id: member.id, peer_ur_ls }).await.unwrap();
+    }
+    client.put(put("a", "1")).await.unwrap();
+
+    let follower = &mut cluster.servers[(leader + 1) % 3];
+    let lost_before = follower.count_lines(LOST);
+
+    let id = members.iter().find(|member| member.name == follower.setup.name).unwrap().id;
+    let unused = Port::reserve().unwrap();
+    client.member_update(MemberUpdateRequest { id, peer_ur_ls: vec![unused.url()] }).await.unwrap();
+
+    until("a closed stream", TIMEOUT, || (follower.count_lines(LOST) > lost_before).then_some(()));
 }
 
 #[tokio::test]

@@ -64,7 +64,7 @@ fn assert_nothing_quarantined(server: &Server) {
     let mut quarantined = files::list(&server.data_dir().join("member/quarantine"));
 
     // A snapshot replaces an intact store too, and these versions have no terms to compare.
-    quarantined.retain(|entry| !entry.ends_with("-replaced-rev"));
+    quarantined.retain(|entry| !entry.to_string_lossy().contains("-replaced-rev"));
     assert!(quarantined.is_empty(), "{}", server.log_tail());
 }
 
