@@ -2,6 +2,7 @@
 //
 // A worker that registers itself under a lease, and follows the keys under /config/.
 // Set ENDPOINTS (https URLs, separated by commas), CA_FILE, APP_USER and APP_PASSWORD.
+// The URLs need host names: gRPC sends the host as the TLS server name, and Node.js refuses an IP address there.
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Etcd3 } from 'etcd3';

@@ -132,7 +132,8 @@ fn production_examples_keep_their_lease_and_resume_their_watch() {
     let examples: Vec<_> = commands
         .into_iter()
         .map(|(language, mut command)| {
-            command.env("ENDPOINTS", &endpoints).env("CA_FILE", &ca.file);
+            let host = if language == "node" { "localhost" } else { "127.0.0.1" };
+            command.env("ENDPOINTS", endpoints.replace("127.0.0.1", host)).env("CA_FILE", &ca.file);
             command.env("APP_USER", "app").env("APP_PASSWORD", "password");
             Example::start(language, &mut command, dir.path())
         })
