@@ -431,9 +431,9 @@ impl Watchers {
                 continue;
             }
 
-            // Counting from now would add each tick's delay to the interval.
-            let late_ms = now.since(state.progress_due) % state.progress_every_ms.max(1);
-            state.progress_due = now + (state.progress_every_ms - late_ms);
+            // Counting from now would add each tick's delay to the interval. After a long pause, at
+            // most one notification is made up for.
+            state.progress_due = now.max(state.progress_due + state.progress_every_ms);
 
             let has_capacity = state.responses.has_capacity(&self.outbox);
 
