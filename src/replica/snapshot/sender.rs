@@ -32,6 +32,9 @@ pub(crate) struct Sender {
 struct Transfer {
     id: TransferId,
     acknowledged: u64,
+    /// What the latest acknowledgement said. It is less than `acknowledged` if it was overtaken by
+    /// a later one, or if the follower has restarted and begun anew.
+    last_reported: u64,
     sent: u64,
     silent_ticks: u32,
     ticks_without_progress: u32,
@@ -60,6 +63,7 @@ impl Sender {
                 index: snapshot.index,
             },
             acknowledged: 0,
+            last_reported: 0,
             sent: 0,
             silent_ticks: 0,
             ticks_without_progress: 0,
@@ -74,6 +78,10 @@ impl Sender {
         let Some(transfer) = transfer.filter(|transfer| transfer.id == id) else { return };
         transfer.silent_ticks = 0;
 
+        if let Ack::Written(bytes) = ack {
+            transfer.last_reported = bytes;
+        }
+
         match ack {
             Ack::Written(bytes) if bytes > transfer.acknowledged => {
                 transfer.acknowledged = bytes;
@@ -83,6 +91,7 @@ impl Sender {
             }
             Ack::Unknown if transfer.acknowledged > 0 => {
                 transfer.acknowledged = 0;
+                transfer.last_reported = 0;
                 transfer.sent = 0;
             }
             Ack::Written(_) | Ack::Unknown => {}
@@ -107,6 +116,8 @@ impl Sender {
             if transfer.silent_ticks >= STALL_TICKS {
                 stalled.push(*to);
             } else if transfer.ticks_without_progress >= transfer.resend_ticks {
+                transfer.acknowledged = transfer.last_reported;
+
                 // The last byte is sent again too, so that a follower that has all still responds.
                 transfer.sent = transfer.acknowledged.saturating_sub(1);
                 transfer.ticks_without_progress = 0;
