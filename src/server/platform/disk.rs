@@ -26,6 +26,7 @@ use crate::platform::open_files::FdBudget;
 use crate::platform::supervisor::supervise_thread;
 
 pub(crate) mod cpu_yield;
+mod direct;
 mod metrics;
 mod open_readers;
 mod prefetch;

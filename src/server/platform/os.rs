@@ -16,7 +16,7 @@ mod linux {
     use std::path::Path;
     use std::time::Duration;
 
-    use rustix::fs::{Advice, Mode, OFlags};
+    use rustix::fs::{Advice, AtFlags, Mode, OFlags, StatxFlags};
     use rustix::io::{Errno, ReadWriteFlags, retry_on_intr};
     use rustix::mm::{MlockAllFlags, mlockall};
     use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
@@ -57,6 +57,20 @@ mod linux {
     pub(crate) fn open_uncached(path: &Path) -> Result<File, Errno> {
         let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::DIRECT;
         retry_on_intr(|| rustix::fs::open(path, flags, Mode::empty())).map(File::from)
+    }
+
+    /// Opens a file for reads and writes of aligned blocks that bypass the page cache. `None`
+    /// unless its file system reports that it supports them, which needs Linux 6.1.
+    pub(crate) fn open_for_direct_writes(path: &Path, block_bytes: usize) -> Option<File> {
+        let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::DIRECT;
+        let file = retry_on_intr(|| rustix::fs::open(path, flags, Mode::empty())).ok()?;
+        let status =
+            rustix::fs::statx(&file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
+
+        // The alignments are 0 without support. A network file system reports a large block size.
+        let units = [status.stx_dio_mem_align, status.stx_dio_offset_align, status.stx_blksize];
+        let is_supported = units.iter().all(|unit| block_bytes.is_multiple_of(*unit as usize));
+        is_supported.then(|| file.into())
     }
 
     /// Reverts the effect of [`open_uncached`].
@@ -141,6 +155,10 @@ mod macos {
         rustix::fs::fcntl_nocache(&file, true).map_err(|_| Errno::INVAL)?;
 
         Ok(file.into())
+    }
+
+    pub(crate) fn open_for_direct_writes(_: &Path, _: usize) -> Option<File> {
+        None
     }
 
     pub(crate) fn use_page_cache(file: &File) -> Result<(), Errno> {

@@ -9,13 +9,14 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use norn_files::entries;
 use norn_files::lock::DirectoryLock;
 use norn_storage::{DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
 use rustix::io::retry_on_intr;
 
+use super::direct::{self, DirectAppender};
 use super::{SharedDisk, cpu_yield, lock_error, to_disk_error};
 
 /// Least chunk size of large writes outside the WAL. A write allocates memory page by page, and a
@@ -61,11 +62,16 @@ struct OpenFile {
     file: File,
     /// Bytes written since the file was opened or last synced.
     unsynced: u64,
+    /// It is opened for the first append to a WAL segment. The inner `None` means that the segment
+    /// is written through the page cache.
+    appender: Option<Option<DirectAppender>>,
+    /// How long the last direct write has waited for the disk, unless it was synced since.
+    direct_wait: Duration,
 }
 
 impl From<File> for OpenFile {
     fn from(file: File) -> OpenFile {
-        OpenFile { file, unsynced: 0 }
+        OpenFile { file, unsynced: 0, appender: None, direct_wait: Duration::ZERO }
     }
 }
 
@@ -125,10 +131,38 @@ impl FileWriter {
             DiskOp::Write { data, .. } => Some(&data[..]),
             _ => None,
         });
-        let result = self.write_chunks(file, *offset, bytes, data);
+        let result = match self.direct_appender(file, offset + bytes as u64)? {
+            Some(appender) => {
+                let appended = appender.append(*offset, data);
+                self.open(file)?.direct_wait = started.elapsed();
+                appended.map_err(|error| to_disk_error(file, "write", &error))
+            }
+            None => self.write_chunks(file, *offset, bytes, data),
+        };
         self.root.metrics.record_write(started.elapsed(), bytes, file.as_str());
         result?;
         self.sync_if_due(file, bytes as u64)
+    }
+
+    /// The appender for a write that ends at `end`, if that write should bypass the page cache.
+    /// Without fsyncs, nothing else would wait for the disk.
+    fn direct_appender(
+        &mut self,
+        file: &FileName,
+        end: u64,
+    ) -> Result<Option<&mut DirectAppender>, DiskError> {
+        let is_append = self.queue == Some(DiskQueue::Log) && file.as_str().ends_with(".wal");
+        if !is_append || self.root.no_sync {
+            return Ok(None);
+        }
+
+        let root = Arc::clone(&self.root);
+        let appender = &mut self.open(file)?.appender;
+        let appender = appender.get_or_insert_with(|| DirectAppender::open(&root.paths.path(file)));
+
+        // The rest of a segment that has to grow goes through the page cache.
+        appender.take_if(|appender| !appender.fits(end));
+        Ok(appender.as_mut())
     }
 
     /// The size of the chunks into which writes are split. `None` for the WAL, which is written in
@@ -142,13 +176,24 @@ impl FileWriter {
         Some(1 << wal_bytes.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX).ilog2())
     }
 
+    /// Writes zeros. Only the WAL has them, so whole blocks bypass the page cache if they can.
+    fn zero(&mut self, file: &FileName, offset: u64, len: u64) -> Result<(), DiskError> {
+        let end = offset + len;
+        let blocks = direct::zero_blocks(&self.root.paths.path(file), offset..end);
+        let blocks = blocks.map_err(|error| to_disk_error(file, "zero", &error))?;
+        let Some(blocks) = blocks else { return self.zero_cached(file, offset..end) };
+
+        self.zero_cached(file, offset..blocks.start)?;
+        self.zero_cached(file, blocks.end..end)?;
+        self.sync_if_due(file, blocks.end - blocks.start)
+    }
+
     /// Writes zeros, in pieces that are no larger than the last WAL write.
     ///
     /// The kernel caches each piece as one large page. A later write to a part of such a page makes
     /// all of it dirty, so a small WAL write into large pages would count many times its size.
-    fn zero(&mut self, file: &FileName, offset: u64, len: u64) -> Result<(), DiskError> {
-        let end = offset + len;
-        let mut at = offset;
+    fn zero_cached(&mut self, file: &FileName, range: Range<u64>) -> Result<(), DiskError> {
+        let Range { start: mut at, end } = range;
 
         while at < end {
             let wal_bytes = self.root.wal_write_bytes.load(Ordering::Relaxed);
@@ -263,6 +308,14 @@ impl FileWriter {
 
     pub(super) fn run(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         self.drop_stale_handles();
+
+        // An appender relies on the file's length and its last block.
+        if !matches!(op, DiskOp::Write { .. } | DiskOp::Sync { .. })
+            && let Some(open) = op.file().and_then(|file| self.files.get_mut(file))
+        {
+            open.appender = None;
+        }
+
         let result = self.run_one(op);
         if matches!(op, DiskOp::Create { .. } | DiskOp::Rename { .. } | DiskOp::Remove { .. }) {
             // This thread's change keeps its own handles valid, unless another thread made a change
@@ -313,7 +366,11 @@ impl FileWriter {
                 let open = self.open(file)?;
                 open.unsynced = 0;
                 let result = open.file.sync_data();
-                self.root.metrics.record_sync(started.elapsed(), file.as_str());
+
+                // etcd's fsync includes the writing of its pages, and alerts on slow disks rely on
+                // that.
+                let took = std::mem::take(&mut open.direct_wait) + started.elapsed();
+                self.root.metrics.record_sync(took, file.as_str());
                 result.map_err(|error| sync_failed(file, &error))
             }
             DiskOp::Rename { from, to } => self.rename(from, to),
