@@ -8,7 +8,7 @@ pub(crate) mod index_images;
 pub(crate) mod log_memory;
 pub(crate) mod reclaim;
 
-use norn_raft::Index;
+use norn_raft::{Index, RawNode};
 use norn_storage::revlog::RevisionLog;
 
 use crate::background::auto_compaction::AutoCompactor;
@@ -123,6 +123,7 @@ impl BackgroundTasks {
         if !is_short {
             state.backend.log.lift_gc_limit();
         }
+        log.wal.stagger(voter_rank(&log.raft));
         let wants_spare = !log.work.is_preparing_spare && !is_short;
         if wants_spare && log.wal.prepare(log.work.next_bulk.ops()) {
             log.work.is_preparing_spare = true;
@@ -171,9 +172,15 @@ impl BackgroundTasks {
             || checkpoints.is_wanted
             || images.wants_checkpoint(turn, state)
             || (log.work.rewrites_wal && checkpoints.to_record.is_none());
-        let is_due = || checkpoints.is_due(turn, &log.raft, state, is_wanted);
-        if !checkpoints.is_saving && !is_due() {
-            return;
+        if !checkpoints.is_saving {
+            let is_due = checkpoints.is_due(turn, state, is_wanted);
+            let is_urgent = checkpoints.is_wanted
+                || log.work.rewrites_wal
+                || self.reclaim.waiting_count() > 0
+                || self.reclaim.is_tight(turn, state);
+            if !checkpoints.may_begin(turn, &log.raft, is_due, is_urgent) {
+                return;
+            }
         }
 
         if checkpoints.step_live_files(turn, &mut log.work, &mut state.backend) {
@@ -329,6 +336,13 @@ impl BackgroundTasks {
     fn waits_for_watchers(&self, turn: &Turn, watchers: &Watchers, compaction: i64) -> bool {
         compaction > self.compaction.urgent_until && watchers.reads_below(compaction, turn.now)
     }
+}
+
+/// This member's place among the voters, from 0. A learner is in no quorum, and gets 0.
+fn voter_rank(raft: &RawNode) -> u64 {
+    let voters = &raft.membership().voters.incoming;
+
+    voters.iter().position(|id| *id == raft.id()).unwrap_or(0) as u64
 }
 
 /// Removes the WAL segments beyond `kept_segments`. This is part of a turn's background work,

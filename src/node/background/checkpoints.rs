@@ -11,6 +11,7 @@ use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::WalSnapshot;
 use serde::{Deserialize, Serialize};
 
+use super::voter_rank;
 use crate::backend::Backend;
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::state::State;
@@ -34,6 +35,8 @@ const MANY_REVISIONS: Knob<u64> = Knob::new(50_000, 10..=200);
 /// A checkpoint is due once compactions have removed at least [`MANY_REVISIONS`], and at least one
 /// revision per this many live ones. A restart repeats a smaller removal quickly.
 const LIVE_PER_REMOVED_REVISION: u64 = 8;
+/// The voters' checkpoints begin within this time, or within the interval between two checkpoints.
+const STAGGER_MS_MAX: u64 = 1_000;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Checkpoints {
@@ -42,6 +45,8 @@ pub(crate) struct Checkpoints {
     /// `RevisionLog::appended_bytes` at the last checkpoint.
     appended: u64,
     taken_at: Time,
+    /// Since when the next checkpoint has waited for those of other voters.
+    due_since: Option<Time>,
     /// Whether a checkpoint write is in flight.
     pub(crate) is_writing: bool,
     /// Whether a checkpoint is due and the revision log's `.live` files are being written for it,
@@ -77,13 +82,7 @@ impl Checkpoints {
 
     /// Whether a checkpoint is due. `is_wanted` is true if space reclamation or a repair waits for
     /// one.
-    pub(super) fn is_due<R: Reader>(
-        &self,
-        turn: &Turn,
-        raft: &RawNode,
-        state: &State<R>,
-        is_wanted: bool,
-    ) -> bool {
+    pub(super) fn is_due<R: Reader>(&self, turn: &Turn, state: &State<R>, is_wanted: bool) -> bool {
         let log = &state.backend.log;
         assert!(log.appended_bytes() >= self.appended, "fewer than {} bytes", self.appended);
         let appended = log.appended_bytes() - self.appended;
@@ -105,8 +104,6 @@ impl Checkpoints {
         let has_interval_passed =
             turn.now.since(self.taken_at) >= turn.config.checkpoint_interval_ms;
         let is_worth_it = has_interval_passed && appended >= log.checkpoint_bytes();
-        let slot_period = count.saturating_mul(CHECKPOINT_DELAY_FACTOR);
-        let is_own_slot = || self.has_reached_slot(raft, state.applied, slot_period);
 
         let removed_min =
             MANY_REVISIONS.get().max(log.live_revisions() / LIVE_PER_REMOVED_REVISION);
@@ -117,8 +114,32 @@ impl Checkpoints {
             || (has_interval_passed && has_removed_much)
             || (appended >= CHECKPOINT_BYTES.get() && entries > 0)
             || (is_worth_it && entries >= count)
-            || (is_own_slot() && entries >= count);
+            || entries >= count.saturating_mul(CHECKPOINT_DELAY_FACTOR);
         is_due && state.applied > Index::ZERO
+    }
+
+    /// Whether a checkpoint may begin now. It becomes due on all members at once, because they apply
+    /// the same entries and compactions. While clients are active, each voter therefore waits
+    /// according to its rank, so that the others form a quorum that is not delayed.
+    pub(super) fn may_begin(
+        &mut self,
+        turn: &Turn,
+        raft: &RawNode,
+        is_due: bool,
+        is_urgent: bool,
+    ) -> bool {
+        let since = self.due_since.take().unwrap_or(turn.now);
+        if !is_due {
+            return false;
+        }
+
+        let voters = raft.membership().voters.incoming.len().max(1) as u64;
+        let window_ms = turn.config.checkpoint_interval_ms.min(STAGGER_MS_MAX);
+        let delay_ms = window_ms / voters * voter_rank(raft);
+
+        let waits = !is_urgent && turn.has_recent_requests() && turn.now.since(since) < delay_ms;
+        self.due_since = waits.then_some(since);
+        !waits
     }
 
     /// When the next chunk of the `.live` files may be written. `None` if there is none or it is
@@ -145,19 +166,6 @@ impl Checkpoints {
             work.next_bulk.end_part(BulkPart::Other);
         }
         self.is_saving
-    }
-
-    /// Whether this member has passed its slot since its last checkpoint. A slot is a log index at
-    /// which a voter takes a checkpoint, once per `period` entries. The slots are staggered so that
-    /// the other voters form a quorum that is not delayed.
-    fn has_reached_slot(&self, raft: &RawNode, applied: Index, period: u64) -> bool {
-        let voters = &raft.membership().voters.incoming;
-        let rank = voters.iter().position(|id| *id == raft.id()).unwrap_or(0);
-        // Each voter's periods are shifted by its rank. A slot is the start of a new period.
-        let phase = period / voters.len().max(1) as u64 * rank as u64;
-        let period_of = |index: Index| index.0.saturating_add(phase) / period.max(1);
-
-        period_of(applied) > period_of(self.index)
     }
 
     /// Queues the writes of a checkpoint and its `.snap` file. Returns `false` if the revision log

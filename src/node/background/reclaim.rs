@@ -112,7 +112,7 @@ impl SpaceReclaimer {
     }
 
     /// Whether the disk or the quota leaves little room for dead space.
-    fn is_tight<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+    pub(super) fn is_tight<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
         self.is_disk_tight(turn, state) || exceeds_percent(turn, state, TIGHT_QUOTA_PERCENT)
     }
 

@@ -61,6 +61,9 @@ pub struct Wal {
     /// The number of the next `.tmp` name. Each name is new: a file that is being renamed in one
     /// queue must not be created anew in the other.
     spares: u64,
+    /// The place among the members that [`Wal::stagger`] has set. `None` after the first cut, which
+    /// has shifted all later work.
+    rank: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -87,6 +90,15 @@ enum SpareSegment {
 /// part is full and the spare is ready, the log cuts over to the spare, which was zeroed in the
 /// background. Zeroing the rest during appends would need ordering between the two disk queues.
 const FIRST_SEGMENT_ZEROED_DIVISOR: u64 = 16;
+
+/// Per rank, the first cut after a start is earlier by the segment size divided by this. With the
+/// default options that is 125 kB, and seven members fit between two steps of zeroing.
+const STAGGER_DIVISOR: u64 = 512;
+/// Higher ranks share their shifts with lower ones, because the first segment is short.
+const STAGGERED_RANKS: u64 = 7;
+
+/// Steps of zeroing end at multiples of this, so that a disk can write whole blocks.
+const BLOCK_BYTES: u64 = 4 << 10;
 
 /// A single zeroing must not hold up the queue for long.
 const ZERO_CHUNK_BYTES: Knob<u64> = Knob::new(4 << 20, 1_000..=8_000);
@@ -159,6 +171,7 @@ impl Wal {
             spare: SpareSegment::Absent,
             recycled: None,
             spares: 0,
+            rank: Some(0),
         })
     }
 
@@ -222,6 +235,7 @@ impl Wal {
             spare: SpareSegment::Absent,
             recycled: None,
             spares: 0,
+            rank: Some(0),
         };
 
         wal.repair_and_sync_tail(disk, &tail)?;
@@ -403,11 +417,17 @@ impl Wal {
     fn prezeroed_bytes(&self) -> u64 {
         let is_first = self.segments.last().is_some_and(|tail| tail.sequence == 0);
         let is_zeroed = !is_first && !self.is_tail_reserved;
-        if is_zeroed {
-            self.opts.segment_bytes
-        } else {
-            self.opts.segment_bytes / FIRST_SEGMENT_ZEROED_DIVISOR
-        }
+
+        let segment_bytes = self.opts.segment_bytes;
+        let zeroed =
+            if is_zeroed { segment_bytes } else { segment_bytes / FIRST_SEGMENT_ZEROED_DIVISOR };
+        zeroed - segment_bytes / STAGGER_DIVISOR * self.rank.unwrap_or(0)
+    }
+
+    /// Shifts the cuts and the steps of zeroing by this log's `rank` among the members, from 0.
+    /// Their logs grow alike, and a quorum can only hide the delay of one of them.
+    pub fn stagger(&mut self, rank: u64) {
+        self.rank = self.rank.and(Some(rank % STAGGERED_RANKS));
     }
 
     /// Emits the end of the tail, and the start of the next segment.
@@ -461,6 +481,7 @@ impl Wal {
         ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
         ops.push(DiskOp::Close { file: old });
         self.segments.push(name);
+        self.rank = None;
     }
 
     /// Emits a self-contained segment: recovery needs no earlier one.
@@ -630,6 +651,8 @@ impl Wal {
     /// The end of the step of zeroing or preallocation that begins at `start`.
     fn piece_end(&self, start: u64) -> u64 {
         let piece = (self.opts.segment_bytes / self.opts.spare_pieces.max(1)).max(1);
+        let piece = if piece > BLOCK_BYTES { piece.next_multiple_of(BLOCK_BYTES) } else { piece };
+
         (start + piece).min(self.opts.segment_bytes)
     }
 

@@ -449,32 +449,54 @@ fn interrupted_bootstrap_is_repeated() {
     }
 }
 
-#[test]
-fn checkpoints_are_staggered_across_members() {
-    let mut world = TestCluster::new(3, |config| {
-        config.snapshot_count = 10;
-        config.checkpoint_interval_ms = u64::from(u32::MAX);
-        config.snapshots_max = 1000;
-    });
+/// Puts a key every 10 ms. Returns when new files with this suffix have appeared in `dir`, as the
+/// number of the put and the member.
+fn puts_that_add_files(
+    world: &mut TestCluster,
+    puts: u64,
+    dir: &str,
+    suffix: &str,
+) -> Vec<(u64, u64)> {
     let leader = world.run_until_serving();
+    let mut seen = std::collections::BTreeSet::new();
+    let mut added = Vec::new();
 
-    for i in 0..400 {
-        world.put(leader, "key", &i.to_string());
+    for put in 0..puts {
+        for (id, disk) in &world.disks {
+            for file in disk.list(&FileName::new(dir)).unwrap() {
+                if file.ends_with(suffix) && seen.insert((*id, file)) && put > 0 {
+                    added.push((put, *id));
+                }
+            }
+        }
+
+        world.put(leader, "key", &"v".repeat(100));
+        world.run(10);
     }
+    added
+}
 
-    let mut taken = Vec::new();
-    for (id, disk) in &world.disks {
-        let files = disk.list(&FileName::new("member/snap")).unwrap();
-        let indexes = files.iter().filter_map(|file| file.strip_suffix(".snap")?.rsplit_once('-'));
-        taken.extend(indexes.map(|(_, index)| (u64::from_str_radix(index, 16).unwrap(), *id)));
+#[test]
+fn members_take_their_checkpoints_at_different_times() {
+    let mut world = TestCluster::new(3, |config| config.snapshot_count = 500);
+
+    let taken = puts_that_add_files(&mut world, 1_300, "member/snap", ".snap");
+
+    assert_eq!(taken.len(), 6, "{taken:?}");
+    for [(before, _), (after, _)] in taken.array_windows() {
+        assert!(after - before >= 10, "{taken:?}");
     }
-    taken.sort_unstable();
+}
 
-    // Each member takes one checkpoint in a hundred entries.
-    assert!((10..=13).contains(&taken.len()), "{taken:?}");
-    for pair in taken.windows(2) {
-        let [(before, first), (after, second)] = pair else { unreachable!("windows of two") };
-        assert!(first != second && (30..=37).contains(&(after - before)), "{taken:?}");
+#[test]
+fn members_begin_their_wal_segments_at_different_times() {
+    let mut world = TestCluster::new(3, |config| config.wal_segment_bytes = 512 << 10);
+
+    let begun = puts_that_add_files(&mut world, 3_500, "member/wal", ".wal");
+
+    assert_eq!(begun.len(), 6, "{begun:?}");
+    for [(before, _), (after, _)] in begun.array_windows() {
+        assert!(after - before >= 2, "{begun:?}");
     }
 }
 
