@@ -47,6 +47,14 @@ impl Interval {
         }
     }
 
+    /// The first key after the interval. `None` if it includes all later keys.
+    pub(super) fn end(&self) -> Option<&Bytes> {
+        match &self.end {
+            Bound::Key(key) => Some(key),
+            Bound::AfterAllKeys => None,
+        }
+    }
+
     fn bounds(&self) -> (&Bound, &Bound) {
         (&self.start, &self.end)
     }
@@ -91,20 +99,20 @@ impl IntervalTree {
         self.root = Some(root);
     }
 
-    /// Whether an interval of the tree overlaps `wanted`.
-    pub(super) fn overlaps(&self, wanted: &Interval) -> bool {
+    /// An interval of the tree that overlaps `wanted`.
+    pub(super) fn overlapping(&self, wanted: &Interval) -> Option<&Interval> {
         let mut link = &self.root;
 
         while let Some(node) = link {
             if position(wanted.bounds(), node.interval.bounds()).is_eq() {
-                return true;
+                return Some(&node.interval);
             }
 
             let left = node.children[LEFT].as_ref();
             let may_be_left = left.is_some_and(|left| left.end_max > wanted.start);
             link = &node.children[if may_be_left { LEFT } else { RIGHT }];
         }
-        false
+        None
     }
 
     /// Whether the intervals of the tree cover `wanted` without a gap.

@@ -1,5 +1,8 @@
 //! The keys that a user may read and write: the permissions of all its roles.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use norn_mvcc::KeyRange;
 use norn_proto::authpb::{Permission, permission};
 
@@ -35,22 +38,39 @@ impl UserPermissions {
 
     /// Whether the user has this access to all keys of the range.
     pub(super) fn allows(&self, access: Access, range: &KeyRange) -> bool {
-        let granted = match access {
-            Access::Read => &self.read,
-            Access::Write => &self.write,
-        };
+        let granted = self.granted(access);
         let wanted = Interval::new(range);
 
         match range {
-            KeyRange::Key(_) => granted.overlaps(&wanted),
+            KeyRange::Key(_) => granted.overlapping(&wanted).is_some(),
             KeyRange::Between(..) | KeyRange::From(_) => granted.covers(&wanted),
+        }
+    }
+
+    /// Whether the user has this access to each of the keys. Each put with a lease checks all keys
+    /// of that lease, so this skips those that the same permission covers.
+    pub(super) fn allows_each(&self, access: Access, keys: &BTreeSet<Bytes>) -> bool {
+        let mut next = keys.first();
+
+        while let Some(key) = next {
+            let wanted = Interval::new(&KeyRange::Key(key.clone()));
+            let Some(permitted) = self.granted(access).overlapping(&wanted) else { return false };
+
+            next = permitted.end().and_then(|end| keys.range::<Bytes, _>(end..).next());
+        }
+        true
+    }
+
+    fn granted(&self, access: Access) -> &IntervalTree {
+        match access {
+            Access::Read => &self.read,
+            Access::Write => &self.write,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;
@@ -94,6 +114,22 @@ mod tests {
     }
 
     proptest! {
+        /// Some permissions end before they start, and some have no end.
+        #[test]
+        fn skipping_keys_gives_the_verdict_of_checking_each(
+            given in prop::collection::vec(("[a-h]{1,2}", "([a-i]{0,2}|\\x00)"), 0..12),
+            keys in prop::collection::btree_set("[a-h]{1,3}", 0..5),
+        ) {
+            let permissions: Vec<Permission> =
+                given.iter().map(|(key, end)| permission(permission::Type::Read, key, end)).collect();
+            let granted = UserPermissions::new(permissions.iter());
+            let keys: BTreeSet<Bytes> = keys.iter().map(|key| bytes(key)).collect();
+
+            let naive =
+                keys.iter().all(|key| granted.allows(Access::Read, &KeyRange::Key(key.clone())));
+            prop_assert_eq!(granted.allows_each(Access::Read, &keys), naive);
+        }
+
         /// With single-letter keys, checking a range agrees with checking each of its keys.
         #[test]
         fn a_range_is_granted_if_each_of_its_keys_is(

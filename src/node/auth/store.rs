@@ -1,6 +1,6 @@
 //! The replicated store of users and roles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::alphabet;
@@ -214,6 +214,24 @@ impl AuthStore {
         access: Access,
         range: &KeyRange,
     ) -> Result<(), Error> {
+        self.check_permissions(caller, |granted| granted.allows(access, range))
+    }
+
+    /// Like [`AuthStore::check_keys`], for each of these keys.
+    pub(crate) fn check_each_key(
+        &mut self,
+        caller: &Caller,
+        access: Access,
+        keys: &BTreeSet<Bytes>,
+    ) -> Result<(), Error> {
+        self.check_permissions(caller, |granted| granted.allows_each(access, keys))
+    }
+
+    fn check_permissions(
+        &mut self,
+        caller: &Caller,
+        is_allowed: impl FnOnce(&UserPermissions) -> bool,
+    ) -> Result<(), Error> {
         if !self.is_enabled {
             return Ok(());
         }
@@ -234,7 +252,7 @@ impl AuthStore {
             let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
             UserPermissions::new(roles.flat_map(|role| &role.key_permission))
         });
-        if granted.allows(access, range) { Ok(()) } else { Err(Error::PermissionDenied) }
+        if is_allowed(granted) { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
     pub(crate) fn is_root(&self, caller: &Caller) -> bool {

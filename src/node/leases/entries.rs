@@ -68,7 +68,7 @@ impl Leases {
         id: LeaseId,
     ) -> Result<Bytes, Error> {
         let Some(keys) = state.lessor.keys_of(id.0) else { return Err(Error::LeaseNotFound) };
-        let keys: Vec<Bytes> = keys.cloned().collect();
+        let keys: Vec<Bytes> = keys.iter().cloned().collect();
 
         turn.counters.leases_revoked += 1;
         // As in etcd, only the leader counts expired leases, and each lease once, however often its

@@ -104,10 +104,11 @@ impl<R: Reader> State<R> {
             return Ok(());
         }
 
-        for key in self.lessor.keys_of(lease.0).into_iter().flatten() {
-            self.auth.check_keys(caller, access, &KeyRange::Key(key.clone()))?;
+        // As in etcd, a lease without keys needs no valid caller.
+        match self.lessor.keys_of(lease.0).filter(|keys| !keys.is_empty()) {
+            Some(keys) => self.auth.check_each_key(caller, access, keys),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     pub(crate) fn check_put(&mut self, caller: &Caller, put: &PutRequest) -> Result<(), Error> {

@@ -163,7 +163,7 @@ mod tests {
             let mut found = lessor();
             let decoded = decode(&image(&index, &attached, step_bytes), REACH, &mut found).unwrap();
             assert_eq!(decoded.live_count(), 50);
-            assert!(found.keys_of(7).unwrap().eq(attached.keys_of(7).unwrap()));
+            assert_eq!(found.keys_of(7).unwrap(), attached.keys_of(7).unwrap());
         }
     }
 
@@ -193,7 +193,7 @@ mod tests {
         let mut found = lessor();
         let refused = decode(&image, REACH - 1, &mut found).err();
         assert_eq!(refused, Some("the index image is newer than the revision log"));
-        assert_eq!(found.keys_of(7).unwrap().count(), 0);
+        assert_eq!(found.keys_of(7).unwrap().len(), 0);
 
         assert!(decode(&image, REACH, &mut found).is_ok());
     }

@@ -184,8 +184,8 @@ impl Lessor {
 
     /// Keys attached to a lease, in byte order. `None` if there is no such lease. Keys stay
     /// attached until they are deleted.
-    pub fn keys_of(&self, id: i64) -> Option<impl Iterator<Item = &Bytes>> {
-        self.leases.get(&id).map(|lease| lease.keys.iter())
+    pub fn keys_of(&self, id: i64) -> Option<&BTreeSet<Bytes>> {
+        self.leases.get(&id).map(|lease| &lease.keys)
     }
 
     /// The number and the total length of the keys that are attached to a lease.
@@ -651,14 +651,14 @@ mod tests {
         lessor.attach(&key("b"), 2);
         lessor.detach(b"c");
 
-        assert_eq!(lessor.keys_of(1).unwrap().collect::<Vec<_>>(), [&key("a")]);
-        assert_eq!(lessor.keys_of(2).unwrap().collect::<Vec<_>>(), [&key("b")]);
+        assert_eq!(lessor.keys_of(1), Some(&BTreeSet::from([key("a")])));
+        assert_eq!(lessor.keys_of(2), Some(&BTreeSet::from([key("b")])));
 
         lessor.remove(2);
         assert!(lessor.keys_of(2).is_none());
 
         lessor.attach(&key("b"), 0);
-        assert_eq!(lessor.keys_of(1).unwrap().count(), 1);
+        assert_eq!(lessor.keys_of(1).unwrap().len(), 1);
     }
 
     #[test]

@@ -81,7 +81,7 @@ fn start_after_compaction_and_defragmentation_scans_no_old_value() {
 
     assert_eq!(rows(&world), before);
     assert_eq!(world.get(id, "deleted"), None);
-    assert!(world.node(id).lessor().keys_of(7).unwrap().eq([&bytes("leased")]));
+    assert!(world.node(id).lessor().keys_of(7).unwrap().iter().eq([&bytes("leased")]));
     assert_eq!(world.hash(id).1, hash.1);
 }
 
