@@ -56,6 +56,7 @@
 mod block;
 mod branch;
 mod compaction;
+mod compare;
 mod count_deltas;
 mod digest;
 mod digest_cache;
@@ -77,6 +78,7 @@ mod txn;
 mod values;
 mod watch;
 
+pub use compare::{Compare, CompareOp, CompareScan, CompareTarget};
 pub use error::Error;
 pub use hash::{HashScan, KvHash};
 #[doc(hidden)]
@@ -92,9 +94,8 @@ pub use range_scan::RangeScan;
 pub use revision::Revision;
 pub use store::{COMPACTION_HASHES_MAX, Change, CompactProgress, Store, WriteTxn};
 pub use txn::{
-    ApplyError, CheckError, Compare, CompareOp, CompareTarget, DeferredReads, DeleteRequest,
-    DeleteResult, Op, OpResult, PutRequest, PutResult, ResponseReads, TxnRequest, TxnResult,
-    check_txn,
+    ApplyError, CheckError, DeferredReads, DeleteRequest, DeleteResult, Op, OpResult, PutRequest,
+    PutResult, ResponseReads, TxnRequest, TxnResult, check_txn,
 };
 pub use values::{MemoryValues, Values};
 pub use watch::{Event, events_between};

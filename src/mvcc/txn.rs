@@ -6,61 +6,17 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_knobs::sometimes;
 use serde::{Deserialize, Serialize};
 
-use crate::history::KeyMeta;
+use crate::compare::{Compare, all_compares_hold};
 use crate::range_set::RangeSet;
 use crate::{
     Change, Error, KeyRange, KeyValue, RangeRequest, RangeResult, RangeScan, Store, Values,
     WriteTxn,
 };
-
-/// The operator of a comparison, with the stored value on the left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CompareOp {
-    /// `==`
-    Equal,
-    /// `>`
-    Greater,
-    /// `<`
-    Less,
-    /// `!=`
-    NotEqual,
-    /// An operator that the API does not define. The comparison holds, as in etcd.
-    Unknown,
-}
-
-/// The field that a comparison tests, with the operand.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CompareTarget {
-    /// The key's version.
-    Version(i64),
-    /// The create revision.
-    Create(i64),
-    /// The mod revision.
-    Mod(i64),
-    /// The value. Never holds for a missing key.
-    Value(Bytes),
-    /// The lease ID.
-    Lease(i64),
-    /// A target that the API does not define. It compares as equal.
-    Unknown,
-}
-
-/// A condition that must hold for every key in a range.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Compare {
-    /// The keys to test.
-    pub range: KeyRange,
-    /// The operator.
-    pub op: CompareOp,
-    /// The field and the operand.
-    pub target: CompareTarget,
-}
 
 /// A put, as etcd's `PutRequest`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -403,26 +359,34 @@ impl TxnRequest {
         store: &Store,
         values: &V,
     ) -> Result<TxnResult, ApplyError<V::Error>> {
-        let (succeeded, ranges) = self.choose_ranges(store, values)?;
+        let succeeded = self.comparisons_hold(store, values)?;
 
         let mut responses = Vec::new();
-        for range in ranges {
+        for range in self.branch_ranges(store, succeeded)? {
             responses.push(OpResult::Range(store.range(values, range)?));
         }
 
         Ok(TxnResult { succeeded, revision: store.current(), responses })
     }
 
-    /// Evaluates the comparisons of a read-only transaction. Returns whether they hold, and the
-    /// ranges of the chosen branch, whose revisions have been checked.
-    pub fn choose_ranges<V: Values>(
+    /// Whether all comparisons hold now. [`CompareScan`](crate::CompareScan) evaluates them in steps.
+    pub fn comparisons_hold<V: Values>(
         &self,
         store: &Store,
         values: &V,
-    ) -> Result<(bool, Vec<&RangeRequest>), ApplyError<V::Error>> {
+    ) -> Result<bool, ApplyError<V::Error>> {
+        Ok(all_compares_hold(store, values, &self.compare)?)
+    }
+
+    /// The ranges that a read-only transaction reads after this outcome of its comparisons. Their
+    /// revisions have been checked.
+    pub fn branch_ranges<E>(
+        &self,
+        store: &Store,
+        succeeded: bool,
+    ) -> Result<Vec<&RangeRequest>, ApplyError<E>> {
         assert!(self.is_read_only(), "a transaction with writes goes through the log");
 
-        let succeeded = all_compares_hold(store, values, &self.compare)?;
         let path = BranchPath { succeeded, nested: Vec::new() };
         // A read-only transaction has no puts, so the lease check is never called.
         self.check_state(&path, store, &|_| true)?;
@@ -431,7 +395,7 @@ impl TxnRequest {
             Op::Range(range) => Some(range),
             _ => None,
         });
-        Ok((succeeded, ranges.collect()))
+        Ok(ranges.collect())
     }
 
     /// The puts that the transaction would run if it were applied now.
@@ -583,83 +547,6 @@ impl BranchPath {
         }
 
         Ok(BranchPath { succeeded, nested })
-    }
-}
-
-fn all_compares_hold<V: Values>(
-    store: &Store,
-    values: &V,
-    compares: &[Compare],
-) -> Result<bool, ApplyError<V::Error>> {
-    for compare in compares {
-        if !compare_holds(store, values, compare)? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-/// Whether the comparison holds for every live key in its range.
-fn compare_holds<V: Values>(
-    store: &Store,
-    values: &V,
-    compare: &Compare,
-) -> Result<bool, ApplyError<V::Error>> {
-    let mut versions = Vec::new();
-    match &compare.range {
-        KeyRange::Key(key) => {
-            if let Some(meta) = store.index().live(key) {
-                versions.push(meta);
-            }
-        }
-        // `i64::MAX` selects the newest version of each key.
-        range => store.index().visit_versions(range, i64::MAX, |meta| {
-            versions.push(meta);
-            ControlFlow::Continue(())
-        }),
-    }
-
-    // An empty range compares like a key whose fields are all zero, but it has no value.
-    if versions.is_empty() {
-        if matches!(compare.target, CompareTarget::Value(_)) {
-            return Ok(false);
-        }
-        return Ok(compare_with(compare, None, &KeyValue::default()));
-    }
-
-    for meta in versions {
-        // Read the record only to compare its value or lease. The index has the other fields.
-        let mut stored = KeyValue::default();
-        if matches!(compare.target, CompareTarget::Value(_) | CompareTarget::Lease(_)) {
-            let bytes = values.read(meta.modified).map_err(Error::Values)?;
-            stored = KeyValue::decode(&bytes).map_err(Error::Corrupt)?;
-        }
-        if !compare_with(compare, Some(meta), &stored) {
-            return Ok(false);
-        }
-    }
-
-    Ok(true)
-}
-
-/// Compares one key. `stored` holds value and lease; a key that does not exist counts as all zeros.
-fn compare_with(compare: &Compare, meta: Option<KeyMeta>, stored: &KeyValue) -> bool {
-    let number = |field: fn(KeyMeta) -> i64| meta.map_or(0, field);
-    let order = match &compare.target {
-        CompareTarget::Version(operand) => number(|meta| meta.version).cmp(operand),
-        CompareTarget::Create(operand) => number(|meta| meta.created).cmp(operand),
-        CompareTarget::Mod(operand) => number(|meta| meta.modified.main).cmp(operand),
-        CompareTarget::Value(operand) => stored.value.cmp(operand),
-        CompareTarget::Lease(operand) => stored.lease.cmp(operand),
-        CompareTarget::Unknown => std::cmp::Ordering::Equal,
-    };
-
-    match compare.op {
-        CompareOp::Equal => order.is_eq(),
-        CompareOp::Greater => order.is_gt(),
-        CompareOp::Less => order.is_lt(),
-        CompareOp::NotEqual => order.is_ne(),
-        CompareOp::Unknown => true,
     }
 }
 

@@ -12,7 +12,7 @@ use crate::command::cost::{put_cost, txn_cost};
 use crate::encoding::convert::{self, decode};
 use crate::encoding::txn_items;
 use crate::ids::CallId;
-use crate::large_reads::{LargeReads, put_would_block, txn_would_block};
+use crate::large_reads::{LargeReads, UndecidedTxn, put_would_block, txn_would_block};
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, ReadKind};
@@ -92,7 +92,12 @@ pub(crate) fn txn<R: Reader>(
 
     let request = convert::txn_request(&message)?;
     norn_mvcc::check_txn(&request, turn.config.txn_ops_max)?;
-    if txn_would_block(&state.view(), &message)? {
+
+    // Large comparisons of a read are evaluated between turns, which prefetch their own values.
+    let limits = large_reads.limits(&turn.config);
+    let is_stepped =
+        request.is_read_only() && UndecidedTxn::is_needed(&state.store, &request, limits);
+    if !is_stepped && txn_would_block(&state.view(), &message)? {
         return Ok(Dispatch::WouldBlock(body));
     }
 

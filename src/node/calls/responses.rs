@@ -1,11 +1,11 @@
 //! Responses with key-value pairs. A small response is read within the turn. One that is large, or
 //! whose values are not in the page cache, is left for the host to read between turns.
 
-use norn_mvcc::{OpResult, RangeRequest, RangeResult, TxnRequest, TxnResult};
+use norn_mvcc::{CompareScan, OpResult, RangeRequest, RangeResult, TxnRequest, TxnResult};
 
-use crate::backend::ReadView;
+use crate::backend::{BackendError, ReadView};
 use crate::ids::CallId;
-use crate::large_reads::{LargeReads, Layout, Read, read_layout, read_range};
+use crate::large_reads::{LargeReads, Layout, Read, UndecidedTxn, read_layout, read_range};
 use crate::turn::Turn;
 use crate::turn::counters::OpCounts;
 use crate::turn::dispatch::Dispatch;
@@ -30,7 +30,7 @@ pub(crate) fn serve_range<R: Reader>(
 }
 
 /// Serves a read-only transaction. As in `serve_range`, a large response is left for the host to
-/// read between turns.
+/// read between turns. So are large comparisons.
 pub(crate) fn serve_txn<R: Reader>(
     turn: &mut Turn,
     view: &ReadView<'_, R>,
@@ -38,7 +38,38 @@ pub(crate) fn serve_txn<R: Reader>(
     call_id: CallId,
     request: &TxnRequest,
 ) -> Result<Dispatch, Error> {
-    let (succeeded, ranges) = request.choose_ranges(view.store, view.values)?;
+    let limits = large_reads.limits(&turn.config);
+
+    if UndecidedTxn::is_needed(view.store, request, limits) {
+        let txn = UndecidedTxn {
+            comparisons: CompareScan::new(view.store, &request.compare),
+            success: branch_layout(view, request, true),
+            failure: branch_layout(view, request, false),
+        };
+        // The metrics cannot wait for the outcome, so they count the usual one.
+        turn.counters.add(&OpCounts::read_only_txn(request, true));
+
+        let range = large_reads.begin_undecided(&turn.config, turn.now, call_id, txn);
+        turn.out.ranges.push((call_id, range));
+        return Ok(Dispatch::Deferred);
+    }
+
+    let succeeded = request.comparisons_hold(view.store, view.values)?;
+    let layout = branch_layout(view, request, succeeded)?;
+    turn.counters.add(&OpCounts::read_only_txn(request, succeeded));
+
+    let read = read_layout(view, layout, limits)?;
+    let is_write = false;
+    Ok(dispatch(turn, large_reads, call_id, read, is_write))
+}
+
+/// The response of a read-only transaction after this outcome of its comparisons.
+fn branch_layout<R: Reader>(
+    view: &ReadView<'_, R>,
+    request: &TxnRequest,
+    succeeded: bool,
+) -> Result<Layout, Error> {
+    let ranges = request.branch_ranges::<BackendError>(view.store, succeeded)?;
     let mut scans = Vec::with_capacity(ranges.len());
     for (position, range) in ranges.into_iter().enumerate() {
         let scan = view.store.range_scan(range).map_err(Error::from_infallible)?;
@@ -49,12 +80,8 @@ pub(crate) fn serve_txn<R: Reader>(
     // The results are placeholders: the layout takes the pairs from `scans`.
     let unread = OpResult::Range(RangeResult { revision, ..RangeResult::default() });
     let result = TxnResult { succeeded, revision, responses: vec![unread; scans.len()] };
-    turn.counters.add(&OpCounts::txn(request, &result));
 
-    let layout = Layout::txn(&view.header, &result, scans);
-    let read = read_layout(view, layout, large_reads.limits(&turn.config))?;
-    let is_write = false;
-    Ok(dispatch(turn, large_reads, call_id, read, is_write))
+    Ok(Layout::txn(&view.header, &result, scans))
 }
 
 /// Responds to a write that was just applied. As in `serve_range`, a large response is left for the

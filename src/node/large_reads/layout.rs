@@ -133,6 +133,10 @@ impl Layout {
         })
     }
 
+    pub(super) fn sorts_several_ranges(&self) -> bool {
+        self.pairs().filter(|pairs| pairs.scan.needs_sorting()).count() > 1
+    }
+
     /// The oldest revision whose records are to be read. `i64::MAX` if there are none, so that no
     /// compaction waits.
     pub(crate) fn oldest_main(&self) -> i64 {

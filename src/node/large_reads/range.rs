@@ -5,6 +5,8 @@
 //!   short? ──> read at once
 //!     └─ no ─> for each scan: sort, measure ──> the length ──> for each scan: read, read ──> done
 //! ```
+//!
+//! Large comparisons of a read-only transaction come first, and choose the scans.
 
 use std::mem::{Discriminant, discriminant};
 
@@ -14,6 +16,7 @@ use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_mvcc::{RangeScan, SortOrder, SortTarget};
 
+use super::UndecidedTxn;
 use super::layout::{Item, Layout, Pairs};
 use crate::backend::{LimitedError, LimitedValues, ReadLimits, ReadView, Unread};
 use crate::encoding::wire::{Writer, field_bytes};
@@ -33,6 +36,8 @@ const SORTED_KEY_BYTES: usize = 128;
 /// A large response, which is read in steps. All of it shows the state in which its request ran.
 #[derive(Debug)]
 pub struct LargeRange {
+    /// While this is set, `layout` is empty.
+    undecided: Option<Box<UndecidedTxn>>,
     layout: Layout,
     /// Index of the current item. The response is complete after the last one.
     position: usize,
@@ -79,7 +84,8 @@ impl LargeRange {
     ) -> LargeRange {
         assert!(records_per_step > 0, "a step must read at least one record");
         LargeRange {
-            sorts_twice: layout.pairs().filter(|pairs| pairs.scan.needs_sorting()).count() > 1,
+            undecided: None,
+            sorts_twice: layout.sorts_several_ranges(),
             layout,
             position: 0,
             stage: ReadStage::Preparing,
@@ -91,6 +97,13 @@ impl LargeRange {
         }
     }
 
+    /// Makes an empty response that of a transaction, once its comparisons are evaluated.
+    pub(super) fn deciding(self, txn: UndecidedTxn) -> LargeRange {
+        assert!(self.layout.0.is_empty(), "a response has two layouts");
+
+        LargeRange { undecided: Some(Box::new(txn)), ..self }
+    }
+
     /// Whether the last attempt to read missed the page cache. The next one should wait until the
     /// disk has prefetched something.
     pub fn would_block(&self) -> bool {
@@ -99,7 +112,7 @@ impl LargeRange {
 
     /// The oldest revision that the response reads. A compaction at a later revision waits for it.
     pub fn oldest_revision(&self) -> i64 {
-        self.layout.oldest_main()
+        self.undecided.as_ref().map_or_else(|| self.layout.oldest_main(), |txn| txn.oldest_main())
     }
 
     /// The response without its key-value pairs and without the counts of its ranges.
@@ -118,6 +131,9 @@ impl LargeRange {
     ) -> Result<Option<Bytes>, Error> {
         let is_unread = self.position == 0 && matches!(self.stage, ReadStage::Preparing);
         assert!(is_unread, "a response is read at once after its first step");
+        if self.undecided.is_some() {
+            return Ok(None);
+        }
 
         let read =
             self.layout.read_at_once(view, limits).map_err(|error| self.client_error(error))?;
@@ -127,7 +143,10 @@ impl LargeRange {
 
     /// An estimate of the memory that sorting will take until the response is complete.
     pub(crate) fn estimate_sort_bytes<R: Reader>(&self, view: &ReadView<'_, R>) -> usize {
-        let sorted = self.layout.pairs().filter(|pairs| pairs.scan.needs_sorting());
+        let branches = self.undecided.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure));
+        let pairs = branches.chain([&self.layout]).flat_map(Layout::pairs);
+
+        let sorted = pairs.filter(|pairs| pairs.scan.needs_sorting());
         let bytes = sorted.map(|Pairs { scan, .. }| {
             let keys = scan.keys_to_visit(view.store);
             let request = scan.request();
@@ -149,6 +168,7 @@ impl LargeRange {
     pub(crate) fn step<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
         self.would_block = false;
         let step = match self.stage {
+            _ if self.undecided.is_some() => self.compare(view).map(|()| RangeStep::Pending),
             ReadStage::Reading => self.read(view),
             _ => self.measure_some(view),
         };
@@ -159,6 +179,28 @@ impl LargeRange {
     /// not get an error that says otherwise.
     fn client_error(&self, error: Error) -> Error {
         if self.is_write && error == Error::Compacted { Error::Timeout } else { error }
+    }
+
+    /// Evaluates a part of the comparisons. Their outcome chooses the layout.
+    fn compare<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<(), Error> {
+        let Some(txn) = &mut self.undecided else { return Ok(()) };
+        let comparisons = &mut txn.comparisons;
+
+        let keys = self.records_per_step * KEYS_PER_RECORD;
+        let step =
+            within_step(view, keys, |values, keys| comparisons.step(view.store, values, keys))?;
+        self.would_block = step.is_none();
+        if self.would_block {
+            comparisons.prefetch(view.store, view.values);
+        }
+
+        if let Some(Some(succeeded)) = step
+            && let Some(txn) = self.undecided.take()
+        {
+            self.layout = if succeeded { txn.success } else { txn.failure }?;
+            self.sorts_twice = self.layout.sorts_several_ranges();
+        }
+        Ok(())
     }
 
     /// Measures short scans together, because each step costs its host a switch of threads.
@@ -346,11 +388,11 @@ pub(super) fn read_step<R: Reader>(
 
 /// Repeats `step` with fewer records until their values fit into [`STEP_BYTES_MAX`]. `None` if it
 /// stopped at a value that is not in the page cache.
-fn within_step<R: Reader>(
+fn within_step<R: Reader, T>(
     view: &ReadView<'_, R>,
     mut records: usize,
-    mut step: impl FnMut(&LimitedValues<'_, R>, usize) -> Result<bool, norn_mvcc::Error<LimitedError>>,
-) -> Result<Option<bool>, Error> {
+    mut step: impl FnMut(&LimitedValues<'_, R>, usize) -> Result<T, norn_mvcc::Error<LimitedError>>,
+) -> Result<Option<T>, Error> {
     debug_assert!(records > 0, "a step without a record would never end its scan");
 
     loop {
@@ -358,7 +400,7 @@ fn within_step<R: Reader>(
         let bytes = if records > 1 { STEP_BYTES_MAX.get() } else { usize::MAX };
         let values = LimitedValues::new(view.values, bytes);
         match Unread::split(step(&values, records))? {
-            Ok(is_done) => return Ok(Some(is_done)),
+            Ok(result) => return Ok(Some(result)),
             Err(Unread::WouldBlock) => return Ok(None),
             Err(Unread::TooLarge) => records = records.div_ceil(4),
         }

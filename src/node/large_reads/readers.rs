@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 
 use norn_knobs::Knob;
 
+use super::UndecidedTxn;
 use super::layout::Layout;
 use super::range::{LargeRange, RECORDS_PER_STEP};
 use crate::Time;
@@ -151,7 +152,24 @@ impl LargeReads {
         is_write: bool,
     ) -> LargeRange {
         let guard = self.register_reader(call_id, layout.oldest_main(), now);
-        let records = config.compact_records.min(RECORDS_PER_STEP.get());
-        LargeRange::new(layout, records, is_write, guard)
+        LargeRange::new(layout, records_per_step(config), is_write, guard)
     }
+
+    /// Like [`LargeReads::begin`], for a response that depends on large comparisons.
+    pub(crate) fn begin_undecided(
+        &mut self,
+        config: &Config,
+        now: Time,
+        call_id: CallId,
+        txn: UndecidedTxn,
+    ) -> LargeRange {
+        let guard = self.register_reader(call_id, txn.oldest_main(), now);
+
+        let is_write = false;
+        LargeRange::new(Layout::default(), records_per_step(config), is_write, guard).deciding(txn)
+    }
+}
+
+fn records_per_step(config: &Config) -> usize {
+    config.compact_records.min(RECORDS_PER_STEP.get())
 }

@@ -102,6 +102,13 @@ impl OpCounts {
         work
     }
 
+    /// The comparisons of a transaction that has only ranges, and the ranges of one branch.
+    pub(crate) fn read_only_txn(txn: &TxnRequest, succeeded: bool) -> OpCounts {
+        let ops = if succeeded { &txn.success } else { &txn.failure };
+
+        OpCounts { ranges: (txn.compare.len() + ops.len()) as u64, ..OpCounts::default() }
+    }
+
     fn add_put(&mut self, put: &PutRequest) {
         self.puts += 1;
         self.put_bytes += (put.key.len() + put.value.len()) as u64;

@@ -96,6 +96,63 @@ fn deferred_txn_response_equals_the_one_read_in_its_turn() {
 }
 
 #[test]
+fn large_comparison_is_evaluated_between_turns_in_the_state_of_its_call() {
+    use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+
+    let compare = |key: &str, result: CompareResult, target: CompareTarget, operand| pb::Compare {
+        key: bytes(key),
+        range_end: bytes("l"),
+        result: result as i32,
+        target: target as i32,
+        target_union: Some(operand),
+    };
+    let values_below = |key, limit: usize| {
+        let operand = TargetUnion::Value(bytes(&format!("{limit:020}")));
+        compare(key, CompareResult::Less, CompareTarget::Value, operand)
+    };
+    let revisions_below = |limit| {
+        compare("k", CompareResult::Less, CompareTarget::Mod, TargetUnion::ModRevision(limit))
+    };
+    let future = pb::RangeRequest { revision: 1_000, ..all() };
+
+    // The last of the 30 keys has the value 29 and the revision 31.
+    for (comparisons, failure, expected) in [
+        (vec![values_below("k", 30), revisions_below(32)], future.clone(), Ok(true)),
+        (vec![values_below("k", 29)], all(), Ok(false)),
+        (vec![values_below("k", 30), revisions_below(31)], all(), Ok(false)),
+        (vec![revisions_below(32), values_below("kk", 30)], all(), Ok(false)),
+        (vec![values_below("k", 29)], future, Err(norn_node::Error::FutureRevision)),
+    ] {
+        let request = pb::TxnRequest {
+            compare: comparisons,
+            failure: txn(vec![Request::RequestRange(failure)]).success,
+            ..txn(vec![Request::RequestRange(pb::RangeRequest { count_only: true, ..all() })])
+        };
+
+        let run = |records, miss_one_in| {
+            let (mut world, id) = filled(30, 20, |config| config.compact_records = records);
+            world.disks[&id].miss_page_cache(miss_one_in);
+            let call_id = world.start_call(id, Method::Txn, &request);
+            world.run(20);
+            let is_large = world.is_large(id, call_id);
+
+            let revision = world.put(id, "k00029", "changed");
+            let compaction = pb::CompactionRequest { revision, physical: false };
+            world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
+            world.run(500);
+
+            (is_large, world.wait_for_response::<pb::TxnResponse>(id, call_id))
+        };
+
+        let (is_large, in_turn) = run(1_000, 0);
+        assert!(!is_large);
+        assert_eq!(in_turn.clone().map(|response| response.succeeded), expected);
+        assert_eq!(run(2, 0), (true, in_turn.clone()));
+        assert_eq!(run(2, 3), (true, in_turn));
+    }
+}
+
+#[test]
 fn turn_reads_a_bounded_amount_however_many_reads_it_serves() {
     let (mut world, id) = filled(1, 60_000, |_| {});
     let body: bytes::Bytes =
