@@ -15,7 +15,7 @@ use crate::platform::os;
 /// The unit of direct writes, in the file and in memory. A smaller one would make most disks and
 /// file systems read the rest of their block first.
 const BLOCK_BYTES: usize = 4 << 10;
-/// Bytes of one system call that appends. Only the part of the buffer that is used takes memory.
+/// Bytes of one system call that appends. The buffer grows to that only if appends are so large.
 const APPEND_BYTES_MAX: usize = 2 << 20;
 /// Bytes of one system call that writes zeros. An fsync of the WAL may have to wait for them.
 const ZERO_BYTES_MAX: usize = 256 << 10;
@@ -67,7 +67,7 @@ impl DirectAppender {
     pub(super) fn open(path: &Path) -> Option<DirectAppender> {
         let file = os::open_for_direct_writes(path, BLOCK_BYTES)?;
         let file_len = file.metadata().ok()?.len();
-        let buffer = AlignedBuffer::new(APPEND_BYTES_MAX);
+        let buffer = AlignedBuffer::new(BLOCK_BYTES);
 
         Some(DirectAppender { file, file_len, end: None, buffer })
     }
@@ -78,11 +78,15 @@ impl DirectAppender {
         end.next_multiple_of(BLOCK_BYTES as u64) <= self.file_len
     }
 
+    /// Writes `parts`, which have `len` bytes together.
     pub(super) fn append<'a>(
         &mut self,
         offset: u64,
+        len: usize,
         parts: impl Iterator<Item = &'a [u8]>,
     ) -> io::Result<()> {
+        self.reserve(BLOCK_BYTES + len);
+
         let buffer = self.buffer.bytes();
         let mut filled = offset as usize % BLOCK_BYTES;
         let mut block_offset = offset - filled as u64;
@@ -115,6 +119,18 @@ impl DirectAppender {
         buffer.copy_within(filled - filled % BLOCK_BYTES..filled, 0);
         self.end = Some(block_offset + filled as u64);
         Ok(())
+    }
+
+    /// Grows the buffer towards `len` bytes, and keeps its first block.
+    fn reserve(&mut self, len: usize) {
+        let len = len.next_power_of_two().min(APPEND_BYTES_MAX);
+        if len <= self.buffer.bytes().len() {
+            return;
+        }
+
+        let mut larger = AlignedBuffer::new(len);
+        larger.bytes()[..BLOCK_BYTES].copy_from_slice(&self.buffer.bytes()[..BLOCK_BYTES]);
+        self.buffer = larger;
     }
 }
 

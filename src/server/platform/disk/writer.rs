@@ -133,7 +133,7 @@ impl FileWriter {
         });
         let result = match self.direct_appender(file, offset + bytes as u64)? {
             Some(appender) => {
-                let appended = appender.append(*offset, data);
+                let appended = appender.append(*offset, bytes, data);
                 self.open(file)?.direct_wait = started.elapsed();
                 appended.map_err(|error| to_disk_error(file, "write", &error))
             }
