@@ -9,8 +9,8 @@
 //!   bulk   revision log, checkpoints, segments    no client    release memory, purge, go on
 //! ```
 //!
-//! A commit index alone is not worth a write: it goes out with the next entries or at the next
-//! tick. Small changes to the revision log are batched in the same way.
+//! A commit index alone is not worth a write: it goes out with the next entries, or after a tick
+//! without any. Small changes to the revision log wait for the next tick.
 //!
 //! Membership changes are the exception. Once the caller has its response, the operator may switch
 //! machines off. A member that lost the commit index in a power failure would then wait for their
@@ -63,6 +63,8 @@ pub(crate) struct WriteQueues {
     synced_commit: u64,
     /// Hard state with a commit index that the WAL does not have yet.
     unsaved: Option<WalHardState>,
+    /// Whether a WAL write with an fsync has begun since the last tick.
+    has_synced_in_tick: bool,
     /// Membership changes whose commit index is not synced, and the replies that wait for it,
     /// oldest first.
     #[serde(skip)]
@@ -257,6 +259,7 @@ impl WriteQueues {
             synced_commit: 0,
             unsaved: (committed.0 > saved.commit)
                 .then_some(WalHardState { commit: committed.0, ..saved }),
+            has_synced_in_tick: false,
             changes: VecDeque::new(),
             has_applied: false,
             install: None,
@@ -414,6 +417,7 @@ impl Log {
             UnencodedEntry::new(*kind as u8, term.0, index.0, data)
         });
         self.wal.append_unencoded(&save, entries, &mut ops);
+        self.work.has_synced_in_tick = true;
 
         let batch = self.work.new_batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
@@ -480,7 +484,9 @@ impl Log {
         self.retry_writes(turn);
         self.work.next_bulk.is_due = true;
 
-        if self.work.log.is_some() || !self.work.appends.is_empty() {
+        // While entries keep coming, they would wait for the disk to finish this write.
+        let is_busy = std::mem::take(&mut self.work.has_synced_in_tick);
+        if is_busy || self.work.log.is_some() || !self.work.appends.is_empty() {
             return;
         }
         // With no other write in flight or due, the commit index gets a write of its own.
