@@ -19,6 +19,7 @@ use crate::digest::Digest;
 use crate::digest_cache::{DigestCache, Records};
 use crate::hash::{HASH_PREFIX, HashScan, KvHash, keeps_any};
 use crate::history::TombstonePolicy;
+use crate::leases::RevisionLeases;
 use crate::{Error, KeyIndex, Revision, Values};
 
 /// The compacted revision of a store that was never compacted.
@@ -61,6 +62,7 @@ enum Stage {
 pub(crate) struct Target<'a> {
     pub(crate) index: &'a mut KeyIndex,
     pub(crate) digests: &'a mut DigestCache,
+    pub(crate) leases: &'a mut RevisionLeases,
     /// See `Store::purged`.
     pub(crate) purged: &'a mut i64,
 }
@@ -187,6 +189,7 @@ impl Target<'_> {
 
         self.index.compact(main, from, records_max, &mut |revision| {
             self.digests.invalidate(revision);
+            self.leases.remove(revision);
             dead(revision);
         })
     }

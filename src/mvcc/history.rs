@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Revision;
 
-/// A key's metadata at some revision. It suffices for `keys_only`, counts, filters, and sorting by
-/// anything but the value.
+/// A key's metadata at some revision. It suffices for counts, filters, and sorting by anything but
+/// the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyMeta {
     /// The revision of the last put.

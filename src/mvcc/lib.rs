@@ -67,6 +67,7 @@ mod image;
 mod index;
 mod key_range;
 mod key_value;
+mod leases;
 mod merge;
 mod page_counts;
 mod range;

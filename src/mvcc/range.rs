@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::count_deltas::KeyCountDeltas;
 use crate::history::KeyMeta;
+use crate::leases::RevisionLeases;
 use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision};
 
 /// The sort direction of a range request.
@@ -70,7 +71,7 @@ pub struct RangeRequest {
     pub sort_order: SortOrder,
     /// The field to sort by.
     pub sort_target: SortTarget,
-    /// Omit the values.
+    /// Omit the values. Unlike etcd 3.7, the response keeps the leases.
     pub keys_only: bool,
     /// Return only the count.
     pub count_only: bool,
@@ -123,6 +124,7 @@ pub struct RangeResult {
 /// The state that a read sees: an index, its newest revision, and a way to get values.
 pub(crate) struct View<'a, F> {
     pub(crate) index: &'a KeyIndex,
+    pub(crate) leases: &'a RevisionLeases,
     pub(crate) count_deltas: &'a KeyCountDeltas,
     pub(crate) current: i64,
     pub(crate) compacted: i64,
@@ -187,10 +189,12 @@ where
         Ok(())
     }
 
-    /// Appends the encoded `KeyValue`s that the response has for the keys to `out`.
+    /// Appends the encoded `KeyValue`s that the response has for the keys to `out`. They were found
+    /// at the revision `main`.
     pub(crate) fn encode(
         &self,
         request: &RangeRequest,
+        main: i64,
         found: &[MatchedKey],
         out: &mut Vec<Bytes>,
     ) -> Result<(), Error<E>> {
@@ -198,9 +202,9 @@ where
             return self.fetch(found, out);
         }
 
-        if request.sort_target == SortTarget::Value {
-            // This is the only keys-only read for which etcd reads the records, so its response
-            // includes the leases.
+        // A sort by value has replaced the keys' bytes, and only the records have the leases from
+        // before a restart.
+        if request.sort_target == SortTarget::Value || !self.leases.is_complete_at(main) {
             let mut records = Vec::new();
             self.fetch(found, &mut records)?;
             for record in &records {
@@ -210,14 +214,15 @@ where
             return Ok(());
         }
 
-        // The index has all other fields, so no record is read.
+        // All other fields are in memory, so no record is read.
         out.extend(found.iter().map(|item| {
             let kv = KeyValue {
                 key: item.bytes.clone(),
                 create_revision: item.meta.created,
                 mod_revision: item.meta.modified.main,
                 version: item.meta.version,
-                ..KeyValue::default()
+                value: Bytes::new(),
+                lease: self.leases.lease_of(item.meta.modified),
             };
             kv.encode()
         }));

@@ -235,7 +235,7 @@ where
         result.count = 1;
         if request.allows(meta) {
             let found = MatchedKey { meta, bytes: key.clone() };
-            self.encode(request, &[found], &mut result.kvs)?;
+            self.encode(request, main, &[found], &mut result.kvs)?;
         }
         Ok(result)
     }
@@ -481,6 +481,7 @@ impl RangeScan {
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out);
         let view = store.view(fetch);
 
+        let main = self.main;
         let mut budget = Budget(records_max);
         while !self.is_done() && !budget.is_spent() {
             let keys_max = budget.keys(BATCH_MAX.get());
@@ -488,7 +489,7 @@ impl RangeScan {
                 if request.keys_only {
                     // These records are not stored, so they must be encoded to learn their length.
                     let mut records = Vec::new();
-                    view.encode(request, found, &mut records)?;
+                    view.encode(request, main, found, &mut records)?;
                     for record in &records {
                         report_len(record.len());
                     }
@@ -533,14 +534,16 @@ impl RangeScan {
     where
         F: Fn(&[Revision], &mut Vec<Bytes>) -> Result<(), E>,
     {
+        let main = self.main;
         let mut budget = Budget(records_max);
         self.prepare_view(view, &mut budget)?;
 
         while self.is_prepared() && !self.is_done() && !budget.is_spent() {
             let keys_max = budget.keys(self.batch);
             let before = out.len();
-            let result =
-                self.next(view.index, keys_max, |request, found| view.encode(request, found, out));
+            let result = self.next(view.index, keys_max, |request, found| {
+                view.encode(request, main, found, out)
+            });
             if let Err(error) = result {
                 // The step can be repeated, so it must not leave a part of its batch behind.
                 out.truncate(before);

@@ -14,6 +14,7 @@ use crate::digest_cache::{DigestCache, Records};
 use crate::hash::{HashScan, KvHash, keeps_any};
 use crate::history::{KeyHistory, KeyMeta, TombstonePolicy};
 use crate::key_value::encode_tombstone;
+use crate::leases::RevisionLeases;
 use crate::page_counts::PageCounts;
 use crate::range::View;
 use crate::{
@@ -28,6 +29,7 @@ pub const COMPACTION_HASHES_MAX: usize = 10;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Store {
     index: KeyIndex,
+    leases: RevisionLeases,
     count_deltas: KeyCountDeltas,
     current: i64,
     /// Compacted revision. -1 until the first compaction.
@@ -81,6 +83,7 @@ impl Store {
     pub fn new() -> Store {
         Store {
             index: KeyIndex::new(),
+            leases: RevisionLeases::default(),
             count_deltas: KeyCountDeltas::starting_after(1),
             current: 1,
             compacted: NEVER_COMPACTED,
@@ -99,6 +102,7 @@ impl Store {
     /// A record cannot be read, or is not a `KeyValue`.
     pub fn from_values<V: Values>(values: &V, compacted: i64) -> Result<Store, Error<V::Error>> {
         let mut index = KeyIndex::default();
+        let mut leases = RevisionLeases::default();
         let mut last = 0;
         let mut corruption = None;
 
@@ -106,6 +110,7 @@ impl Store {
             match KeyValue::decode(record) {
                 Ok(kv) => {
                     index.restore(&kv.key, revision, tombstone, kv.create_revision, kv.version);
+                    leases.insert(revision, kv.lease);
                 }
                 Err(error) => corruption = Some(error),
             }
@@ -117,7 +122,7 @@ impl Store {
 
         match corruption {
             Some(error) => Err(Error::Corrupt(error)),
-            None => Ok(Store::restore(index, last, -1, compacted)),
+            None => Ok(Store { leases, ..Store::restore(index, last, -1, compacted) }),
         }
     }
 
@@ -131,7 +136,9 @@ impl Store {
             scheduled.max(finished) > last.max(1)
         );
         let count_deltas = KeyCountDeltas::starting_after(current);
-        let mut store = Store { index, count_deltas, current, compacted: finished, ..Store::new() };
+        let leases = RevisionLeases::unknown();
+        let mut store =
+            Store { index, leases, count_deltas, current, compacted: finished, ..Store::new() };
 
         // Rerun even a finished compaction: the log may still hold compacted revisions that garbage
         // collection had not removed yet.
@@ -147,16 +154,25 @@ impl Store {
         store
     }
 
+    /// Tells a store from [`Store::restore`] every live key that has a lease. Reads with `keys_only`
+    /// at the current revision and later ones then need no records.
+    pub fn restore_leases<'k>(&mut self, attached: impl IntoIterator<Item = (&'k [u8], i64)>) {
+        let of_last_put = |(key, lease)| Some((self.index.live(key)?.modified, lease));
+        let leases = attached.into_iter().filter_map(of_last_put).collect();
+
+        self.leases = RevisionLeases::visible_at(self.current, leases);
+    }
+
     /// Completes the compaction that [`Store::restore`] has queued, in one step, if it had finished
     /// before the restart. This reads no value. The compacted revisions that were still in the log
     /// are passed to `dead`.
     pub fn skip_finished_compaction(&mut self, dead: &mut dyn FnMut(Revision)) {
-        let Store { index, digests, purged, compactions, .. } = self;
+        let Store { index, digests, leases, purged, compactions, .. } = self;
         let Some(compaction) = compactions.front().filter(|first| first.had_finished()) else {
             return;
         };
 
-        let mut target = Target { index, digests, purged };
+        let mut target = Target { index, digests, leases, purged };
         // The removal begins at the first key, and has no limit on records.
         let rest = target.remove(compaction.main, None, usize::MAX, dead);
         assert_eq!(rest, None, "a compaction without a budget has stopped");
@@ -294,14 +310,14 @@ impl Store {
         records_max: usize,
         dead: &mut dyn FnMut(Revision),
     ) -> Result<CompactProgress, Error<V::Error>> {
-        let Store { index, digests, purged, compactions, compacted, .. } = self;
+        let Store { index, digests, leases, purged, compactions, compacted, .. } = self;
         let Some(compaction) = compactions.front_mut() else {
             return Ok(CompactProgress::Idle);
         };
         let main = compaction.main;
         assert!(main <= *compacted, "compaction {main} runs, and {compacted} is readable");
 
-        let mut target = Target { index, digests, purged };
+        let mut target = Target { index, digests, leases, purged };
         let outcome = compaction.step(&mut target, values, records_max, dead)?;
 
         if let Some(hash) = outcome.hash {
@@ -331,6 +347,7 @@ impl Store {
             compactions: _,
             hashes: _,
             // These are caches.
+            leases: _,
             digests: _,
             page_counts: _,
         } = self;
@@ -404,8 +421,8 @@ impl Store {
     }
 
     pub(crate) fn view<F>(&self, fetch: F) -> View<'_, F> {
-        let Store { index, count_deltas, current, compacted, .. } = self;
-        View { index, count_deltas, current: *current, compacted: *compacted, fetch }
+        let Store { index, leases, count_deltas, current, compacted, .. } = self;
+        View { index, leases, count_deltas, current: *current, compacted: *compacted, fetch }
     }
 }
 
@@ -456,6 +473,8 @@ impl WriteTxn<'_> {
     pub fn put(&mut self, key: Bytes, value: Bytes, lease: i64) -> KeyMeta {
         let revision = self.next_revision();
         let meta = self.store.index.put(&key, revision);
+        self.store.leases.insert(revision, lease);
+
         let is_create = meta.version == 1;
         if is_create {
             self.store.count_deltas.record(revision.main, &key, is_create);

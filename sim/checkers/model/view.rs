@@ -151,11 +151,6 @@ impl<'a> ModelView<'a> {
         if request.keys_only {
             for kv in &mut kvs {
                 kv.value = Bytes::new();
-                // Without values, etcd knows the lease of a key only if it had to read the value to
-                // sort by it.
-                if request.sort_target != i32::from(SortTarget::Value) {
-                    kv.lease = 0;
-                }
             }
         }
         pb::RangeResponse { header: None, kvs, more, count }

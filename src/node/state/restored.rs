@@ -1,7 +1,7 @@
 //! Restores the state from the revision log, at startup or after installing a snapshot.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use norn_mvcc::{KeyIndex, KeyValue, Revision, Store};
@@ -88,7 +88,10 @@ impl RestoredState {
         let finished = stored_revision(b"finishedCompactRev");
         let scheduled = stored_revision(b"scheduledCompactRev");
         let last = keys.last.max(log.last_main());
-        let store = Store::restore(keys.index, last, finished, scheduled);
+        let mut store = Store::restore(keys.index, last, finished, scheduled);
+
+        let attached = keys.lessor.attached(Bound::Unbounded);
+        store.restore_leases(attached.map(|(key, lease)| (&key[..], lease)));
 
         let cluster_version = stored_cluster_version(log);
         if let Some(version) = &cluster_version

@@ -191,12 +191,29 @@ async fn count_only_and_keys_only_omit_other_fields() {
 }
 
 #[tokio::test]
-async fn keys_only_shows_no_lease() {
-    let (_server, client) = server_with(&[]).await;
+async fn keys_only_shows_the_leases_of_each_revision_also_after_a_restart() {
+    let (mut server, client) = server_with(&[]).await;
     client.lease_grant(7, 600).await.unwrap();
-    client.put(PutRequest { lease: 7, ..put("a", "1") }).await.unwrap();
-    let only = client.range(RangeRequest { keys_only: true, ..get("a") }).await.unwrap();
-    assert_eq!(only.kvs[0].lease, 0);
+    for (key, lease) in [("a", 7), ("a", 0), ("b", 7)] {
+        client.put(PutRequest { lease, ..put(key, "1") }).await.unwrap();
+    }
+
+    // etcd 3.7 has lost the leases, which 3.5 and 3.6 return.
+    let lease = if norn_tests::server_is_etcd() { 0 } else { 7 };
+    let listed_leases = async |client: &Client, revision| -> Vec<i64> {
+        let request = RangeRequest { keys_only: true, revision, ..all() };
+        client.range(request).await.unwrap().kvs.iter().map(|kv| kv.lease).collect()
+    };
+    assert_eq!(listed_leases(&client, 0).await, [0, lease]);
+    assert_eq!(listed_leases(&client, 2).await, [lease]);
+
+    server.terminate();
+    server.launch();
+    server.wait_ready();
+
+    let client = server.client();
+    assert_eq!(listed_leases(&client, 0).await, [0, lease]);
+    assert_eq!(listed_leases(&client, 2).await, [lease]);
 }
 
 #[tokio::test]

@@ -45,7 +45,6 @@ macro_rules! only_header {
 
 only_header!(
     PutResponse,
-    RangeResponse,
     DeleteRangeResponse,
     CompactionResponse,
     LeaseGrantResponse,
@@ -55,6 +54,17 @@ only_header!(
     DefragmentResponse,
     MoveLeaderResponse
 );
+
+impl Normalize for RangeResponse {
+    fn normal(&mut self) {
+        self.header.normal();
+
+        // etcd 3.7 omits the leases from a read with `keys_only`, and Norn returns them.
+        for kv in self.kvs.iter_mut().filter(|kv| kv.value.is_empty()) {
+            kv.lease = 0;
+        }
+    }
+}
 
 impl Normalize for TxnResponse {
     fn normal(&mut self) {

@@ -145,9 +145,6 @@ impl Model {
         if request.keys_only {
             for kv in &mut kvs {
                 kv.value = Bytes::new();
-                if request.sort_target != SortTarget::Value {
-                    kv.lease = 0;
-                }
             }
         }
         Ok((kvs, more, count))
