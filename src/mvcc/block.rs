@@ -120,7 +120,7 @@ impl Block {
 
         let suffix = &key[common..];
         let start = self.start(i);
-        self.suffixes.splice(start..start, suffix.iter().copied());
+        insert_bytes(&mut self.suffixes, start, suffix);
         self.ends.insert(i, start as u32);
         for end in &mut self.ends[i..] {
             *end += suffix.len() as u32;
@@ -281,6 +281,15 @@ fn move_to_exact_allocation<T>(items: &mut Vec<T>) {
         exact.append(items);
         *items = exact;
     }
+}
+
+/// Inserts `new` before the byte `at`. `Vec::splice` would copy it byte by byte.
+pub(crate) fn insert_bytes(bytes: &mut Vec<u8>, at: usize, new: &[u8]) {
+    let old_len = bytes.len();
+    bytes.extend_from_slice(new);
+
+    bytes.copy_within(at..old_len, at + new.len());
+    bytes[at..at + new.len()].copy_from_slice(new);
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::block::insert_bytes;
+
 /// What a branch caches about each of its children.
 pub(crate) trait Summary {
     /// Number of keys that are live now.
@@ -207,7 +209,7 @@ impl Fences {
     /// Inserts `fence` as fence `i`, and shifts the later fences.
     fn insert(&mut self, i: usize, fence: &[u8]) {
         let start = self.start(i);
-        self.bytes.splice(start..start, fence.iter().copied());
+        insert_bytes(&mut self.bytes, start, fence);
         self.ends.insert(i, start as u32);
         for end in &mut self.ends[i..] {
             *end += fence.len() as u32;
