@@ -1,6 +1,8 @@
 //! JWTs for `--auth-token=jwt,...`. A token names its user. Every member with the key accepts it,
 //! even after a restart. Any change to users or roles invalidates all tokens.
 
+mod verified;
+
 use std::time::Duration;
 
 use aws_lc_rs::rand::SystemRandom;
@@ -14,6 +16,8 @@ use norn_go as go;
 use norn_net::trust::{RsaPssKey, SmallRsa, SmallRsaPublic};
 use rustls::SignatureScheme;
 use serde_json::Value;
+
+use self::verified::VerifiedTokens;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(5 * 60);
 
@@ -134,6 +138,7 @@ pub(crate) struct JwtProvider {
     /// `None`: this member can check tokens, but not issue them.
     signer: Option<Signer>,
     verifier: Verifier,
+    verified: VerifiedTokens,
     ttl: Duration,
 }
 
@@ -227,7 +232,8 @@ impl JwtProvider {
             }
         };
 
-        let provider = JwtProvider { method: method.to_owned(), signer, verifier, ttl };
+        let verified = VerifiedTokens::default();
+        let provider = JwtProvider { method: method.to_owned(), signer, verifier, verified, ttl };
         provider.check_pair()?;
         Ok(Some(provider))
     }
@@ -297,7 +303,8 @@ impl JwtProvider {
         }
 
         let signature = BASE64.decode(signature).ok()?;
-        if !self.is_valid_signature(signed.as_bytes(), &signature) {
+        let verify = || self.is_valid_signature(signed.as_bytes(), &signature);
+        if !self.verified.contains_or_verify(token, verify) {
             return None;
         }
 
