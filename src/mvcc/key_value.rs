@@ -20,6 +20,9 @@ const VERSION: u64 = 4;
 const VALUE: u64 = 5;
 const LEASE: u64 = 6;
 
+/// Bytes of an encoded `KeyValue` beside its key and its value, unless its numbers are huge.
+pub(crate) const FIELD_BYTES_USUAL: usize = 48;
+
 /// One version of a key. A tombstone has only the key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue {
@@ -55,14 +58,20 @@ impl std::error::Error for CodecError {}
 impl KeyValue {
     /// Canonical encoding: ascending field numbers, defaults left out.
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(self.key.len() + self.value.len() + 48);
-        put_bytes(&mut out, KEY, &self.key);
-        put_int(&mut out, CREATE_REVISION, self.create_revision);
-        put_int(&mut out, MOD_REVISION, self.mod_revision);
-        put_int(&mut out, VERSION, self.version);
-        put_bytes(&mut out, VALUE, &self.value);
-        put_int(&mut out, LEASE, self.lease);
+        let mut out = Vec::with_capacity(self.key.len() + self.value.len() + FIELD_BYTES_USUAL);
+        self.encode_with_key(&self.key, &mut out);
         Bytes::from(out)
+    }
+
+    /// Appends the encoding, with `key` in place of this pair's. That spares a list the count of
+    /// references to each key.
+    pub(crate) fn encode_with_key(&self, key: &[u8], out: &mut Vec<u8>) {
+        put_bytes(out, KEY, key);
+        put_int(out, CREATE_REVISION, self.create_revision);
+        put_int(out, MOD_REVISION, self.mod_revision);
+        put_int(out, VERSION, self.version);
+        put_bytes(out, VALUE, &self.value);
+        put_int(out, LEASE, self.lease);
     }
 
     /// Slices `key` and `value` out of the input without copying. Unknown fields are skipped.
@@ -142,7 +151,13 @@ fn visit_fields(bytes: &[u8], mut each: impl FnMut(u64, Field)) -> Result<(), Co
 }
 
 /// Reads the varint at `start`. Returns its value and the position after it.
+#[inline]
 fn varint_at(bytes: &[u8], start: usize) -> Result<(u64, usize), CodecError> {
+    // All tags and most numbers have one byte.
+    if let Some(&byte @ ..0x80) = bytes.get(start) {
+        return Ok((byte.into(), start + 1));
+    }
+
     let (value, len) = read_varint(&bytes[start..]).map_err(|_| CodecError { offset: start })?;
     Ok((value, start + len))
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::count_deltas::KeyCountDeltas;
 use crate::history::KeyMeta;
+use crate::key_value::FIELD_BYTES_USUAL;
 use crate::leases::RevisionLeases;
 use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision};
 
@@ -214,18 +215,25 @@ where
             return Ok(());
         }
 
-        // All other fields are in memory, so no record is read.
-        out.extend(found.iter().map(|item| {
-            let kv = KeyValue {
-                key: item.bytes.clone(),
-                create_revision: item.meta.created,
-                mod_revision: item.meta.modified.main,
-                version: item.meta.version,
-                value: Bytes::new(),
-                lease: self.leases.lease_of(item.meta.modified),
-            };
-            kv.encode()
-        }));
+        // All other fields are in memory, so no record is read. The keys share one allocation.
+        let bytes = found.iter().map(|item| item.bytes.len() + FIELD_BYTES_USUAL).sum();
+        let mut encoded = Vec::with_capacity(bytes);
+        let mut lengths = Vec::with_capacity(found.len());
+        let mut kv = KeyValue::default();
+
+        for MatchedKey { meta, bytes: key } in found {
+            kv.create_revision = meta.created;
+            kv.mod_revision = meta.modified.main;
+            kv.version = meta.version;
+            kv.lease = self.leases.lease_of(meta.modified);
+
+            let start = encoded.len();
+            kv.encode_with_key(key, &mut encoded);
+            lengths.push(encoded.len() - start);
+        }
+
+        let mut encoded = Bytes::from(encoded);
+        out.extend(lengths.into_iter().map(|len| encoded.split_to(len)));
         Ok(())
     }
 }

@@ -496,6 +496,7 @@ impl RangeScan {
                     return Ok(());
                 }
 
+                values.prefetch_lengths(&mut found.iter().map(|item| item.meta.modified));
                 for item in found {
                     report_len(values.record_bytes(item.meta.modified).map_err(Error::Values)?);
                 }

@@ -34,6 +34,9 @@ pub trait Values {
         self.read(revision).map(|record| record.len())
     }
 
+    /// Announces calls of [`Values::record_bytes`], so that their CPU cache misses can overlap.
+    fn prefetch_lengths(&self, _revisions: &mut dyn Iterator<Item = Revision>) {}
+
     /// Visits the retained revisions from `from` up to `to_main`, in order, until `visit` breaks.
     /// The flag marks tombstones.
     fn scan(

@@ -118,6 +118,10 @@ impl<R: Reader> Values for LimitedValues<'_, R> {
         self.backend.record_bytes(revision).map_err(LimitedError::Backend)
     }
 
+    fn prefetch_lengths(&self, revisions: &mut dyn Iterator<Item = Revision>) {
+        self.backend.log.prefetch_slots(revisions.map(|revision| (revision.main, revision.sub)));
+    }
+
     fn scan(
         &self,
         from: Revision,

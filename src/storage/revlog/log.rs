@@ -449,6 +449,14 @@ impl<R: DiskRead> RevisionLog<R> {
         Some(segment.slots[at].value_len())
     }
 
+    /// Loads what [`RevisionLog::value_bytes`] needs for these revisions into the CPU cache.
+    pub fn prefetch_slots(&self, revisions: impl Iterator<Item = (i64, i64)>) {
+        let slots =
+            revisions.filter_map(|revision| Some(self.segment_of(revision)?.prefetch(revision)));
+
+        black_box(slots.fold(0, |touched, slot| touched ^ slot));
+    }
+
     /// Appends the values of many revisions to `out`, in their order. Stops at a revision that was
     /// never written or is dead, and returns it.
     ///

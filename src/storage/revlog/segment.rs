@@ -230,8 +230,12 @@ impl Segment {
             return None;
         }
 
+        // The changes of a transaction follow its first slot, unless some were collected.
+        let last_first = last.saturating_sub(self.slots[last].revision().1 as usize);
         let share = (revision.0 - low) as f64 / (high - low).max(1) as f64;
-        let guess = (share * last as f64) as usize;
+        let first = (share * last_first as f64).round() as usize;
+
+        let guess = first.saturating_add(revision.1 as usize);
         Some((guess.min(last), last))
     }
 
