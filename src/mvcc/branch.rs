@@ -171,6 +171,10 @@ impl<T> Branch<T> {
         children.iter().enumerate().map(move |(offset, child)| (i + offset, &**child))
     }
 
+    pub(crate) fn has_live_keys(&self, i: usize) -> bool {
+        self.live_counts[i] > 0
+    }
+
     /// The first child from `i` on that has a key with older revisions.
     pub(crate) fn next_with_history(&self, i: usize) -> Option<usize> {
         (i..self.len()).find(|child| self.has_history[*child])

@@ -30,6 +30,9 @@ pub struct KeyIndex {
     groups: Branch<Branch<Block>>,
     live_count: usize,
     key_count: usize,
+    /// No key was deleted after this revision. So a read from there on sees only keys that are live
+    /// now.
+    deletions_end: Revision,
 }
 
 /// A key's position in the index, or its insertion point.
@@ -87,6 +90,7 @@ impl KeyIndex {
 
     /// Deletes a key, which must be live.
     pub fn delete(&mut self, key: &[u8], revision: Revision) {
+        self.deletions_end = self.deletions_end.max(revision);
         self.upsert(
             key,
             |history| history.delete(revision),
@@ -103,6 +107,7 @@ impl KeyIndex {
         created: i64,
         version: i64,
     ) {
+        self.deletions_end = self.deletions_end.max(revision);
         self.upsert(
             key,
             |history| {
@@ -124,6 +129,8 @@ impl KeyIndex {
 
     /// Adds a key that is greater than all others.
     pub(crate) fn push(&mut self, key: &[u8], history: KeyHistory) {
+        self.deletions_end = self.deletions_end.max(history.last());
+
         let Some(blocks) = self.groups.iter().next_back() else {
             self.upsert(key, |_| unreachable!("the index is empty"), || history);
             return;
@@ -145,7 +152,7 @@ impl KeyIndex {
         mut each: impl FnMut(&[u8], KeyMeta) -> ControlFlow<()>,
     ) {
         let mut key = Vec::new();
-        self.walk(range, |block, slot| match block.slot(slot).at(main) {
+        self.walk(range, Revision::last_of(main), |block, slot| match block.slot(slot).at(main) {
             Some(meta) => {
                 block.key_into(slot, &mut key);
                 each(&key, meta)
@@ -154,7 +161,7 @@ impl KeyIndex {
         });
     }
 
-    /// Like [`KeyIndex::visit`], but examines at most `keys_max` keys, live or not. `each` receives
+    /// Like [`KeyIndex::visit`], but examines at most `keys_max` keys. `each` receives
     /// the key bytes only if `needs_key`. Returns the key to resume from, or `None` if the range is
     /// exhausted or `each` stopped. Keys are seen as they were after the change `last`.
     pub(crate) fn visit_bounded(
@@ -169,7 +176,7 @@ impl KeyIndex {
         let mut seen = 0;
         let mut next = None;
 
-        self.walk(range, |block, slot| {
+        self.walk(range, last, |block, slot| {
             if seen == keys_max {
                 let mut next_key = Vec::new();
                 block.key_into(slot, &mut next_key);
@@ -195,7 +202,7 @@ impl KeyIndex {
         main: i64,
         mut each: impl FnMut(KeyMeta) -> ControlFlow<()>,
     ) {
-        self.walk(range, |block, slot| match block.slot(slot).at(main) {
+        self.walk(range, Revision::last_of(main), |block, slot| match block.slot(slot).at(main) {
             Some(meta) => each(meta),
             None => ControlFlow::Continue(()),
         });
@@ -208,7 +215,7 @@ impl KeyIndex {
         mut each: impl FnMut(&[u8], &KeyHistory) -> ControlFlow<()>,
     ) {
         let mut key = Vec::new();
-        self.walk(range, |block, slot| {
+        self.walk(range, Revision::default(), |block, slot| {
             block.key_into(slot, &mut key);
             each(&key, block.slot(slot))
         });
@@ -511,11 +518,18 @@ impl KeyIndex {
         in_groups + in_blocks + in_slots
     }
 
-    /// Calls `each` with the block and the slot of every key in `range`, live or not, in order.
-    fn walk(&self, range: &KeyRange, mut each: impl FnMut(&Block, usize) -> ControlFlow<()>) {
+    /// Calls `each` with the block and the slot of the keys in `range`, in order. It may omit keys
+    /// that were deleted by the change `last`, such as the consumed part of a queue.
+    fn walk(
+        &self,
+        range: &KeyRange,
+        last: Revision,
+        mut each: impl FnMut(&Block, usize) -> ControlFlow<()>,
+    ) {
         let Some((start, end)) = self.bounds(range) else {
             return;
         };
+        let skips_deleted = last >= self.deletions_end;
 
         for (group_index, group) in self.groups.iter_from(start.group) {
             let first_block = if group_index == start.group { start.block } else { 0 };
@@ -523,6 +537,10 @@ impl KeyIndex {
                 let current = (group_index, block_index);
                 if current > (end.group, end.block) {
                     return;
+                }
+
+                if skips_deleted && !group.has_live_keys(block_index) {
+                    continue;
                 }
 
                 let first_slot = if current == (start.group, start.block) { start.slot } else { 0 };
@@ -634,6 +652,30 @@ mod tests {
 
             check(&index, &model);
         }
+    }
+
+    #[test]
+    fn deleted_keys_are_skipped_except_by_a_read_that_saw_them() {
+        let mut index = KeyIndex::new();
+        for number in 0..10_000i64 {
+            index.put(&number.to_be_bytes(), Revision::new(2, number));
+        }
+        for number in 0..9_999i64 {
+            index.delete(&number.to_be_bytes(), Revision::new(3, number));
+        }
+
+        let first_key = |last, keys_max| {
+            let mut first = None;
+            index.visit_bounded(&KeyRange::all(), last, keys_max, false, |_, meta| {
+                first = Some(meta.modified.sub);
+                ControlFlow::Break(())
+            });
+            first
+        };
+
+        assert_eq!(first_key(Revision::last_of(3), KEYS_MAX.get()), Some(9_999));
+        assert_eq!(first_key(Revision::new(3, 4_999), usize::MAX), Some(5_000));
+        assert_eq!(first_key(Revision::last_of(2), 1), Some(0));
     }
 
     #[test]
