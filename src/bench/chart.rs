@@ -1,4 +1,4 @@
-//! Bar charts and curves for reports, as SVG.
+//! Bar charts for reports, as SVG.
 
 use std::fmt::Write as _;
 
@@ -7,17 +7,6 @@ use crate::table::Table;
 const MARGIN: f64 = 12.0;
 const BARS_TOP: f64 = 62.0;
 const BAR_ROW_HEIGHT: f64 = 28.0;
-/// The width of a line chart.
-const WIDTH: f64 = 860.0;
-const COLORS: [&str; 4] = ["#1f5fa8", "#c2571a", "#2b7a4b", "#7a3b8f"];
-
-fn begin_svg(out: &mut String, height: f64) {
-    let _ = write!(
-        out,
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" font-size=\"13\">\n\
-         <rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n"
-    );
-}
 
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;")
@@ -129,77 +118,6 @@ impl RatioAxis {
     }
 }
 
-pub(crate) struct Curve {
-    pub name: String,
-    pub points: Vec<(f64, f64)>,
-}
-
-/// Draws curves over a logarithmic axis. A value that grows with the logarithm is a straight line.
-pub(crate) fn line_chart(title: &str, x_name: &str, unit: &str, curves: &[Curve]) -> String {
-    const HEIGHT: f64 = 330.0;
-    const LEFT: f64 = 70.0;
-    const TOP: f64 = 50.0;
-    const BOTTOM: f64 = 280.0;
-
-    let points = || curves.iter().flat_map(|curve| &curve.points);
-    let x_min = points().fold(f64::MAX, |least, (x, _)| least.min(*x)).max(1.0);
-    let x_max = points().fold(x_min * 10.0, |most, (x, _)| most.max(*x));
-    let y_max = points().fold(f64::MIN_POSITIVE, |most, (_, y)| most.max(*y)) * 1.1;
-    let right = WIDTH - 200.0;
-    let x =
-        |value: f64| LEFT + (value.max(1.0) / x_min).ln() / (x_max / x_min).ln() * (right - LEFT);
-    let y = |value: f64| BOTTOM - value / y_max * (BOTTOM - TOP);
-
-    let mut out = String::new();
-    begin_svg(&mut out, HEIGHT);
-    write_text(&mut out, 12.0, 22.0, "start", title);
-    let _ =
-        writeln!(out, "<path d=\"M{LEFT} {TOP}V{BOTTOM}H{right}\" fill=\"none\" stroke=\"#444\"/>");
-
-    for step in 0..=4 {
-        let value = y_max * f64::from(step) / 4.0;
-        let digits = if y_max < 10.0 { 1 } else { 0 };
-        write_text(&mut out, LEFT - 6.0, y(value) + 4.0, "end", &format!("{value:.digits$}"));
-    }
-    write_text(&mut out, LEFT, TOP - 8.0, "end", unit);
-
-    let mut ticks: Vec<f64> = points().map(|(x, _)| *x).collect();
-    ticks.sort_by(f64::total_cmp);
-    ticks.dedup();
-    for tick in ticks {
-        write_text(&mut out, x(tick), BOTTOM + 18.0, "middle", &format!("{tick:.0}"));
-    }
-    write_text(&mut out, right, BOTTOM + 38.0, "end", x_name);
-
-    for (position, curve) in curves.iter().enumerate() {
-        let color = COLORS[position % COLORS.len()];
-        let pixels: Vec<_> = curve.points.iter().map(|(size, cost)| (x(*size), y(*cost))).collect();
-        write_curve(&mut out, &pixels, color);
-
-        let legend_x = right + 20.0;
-        let legend_y = TOP + 20.0 * position as f64;
-        let _ = writeln!(
-            out,
-            r#"<rect x="{legend_x}" y="{legend_y}" width="12" height="12" fill="{color}"/>"#
-        );
-        write_text(&mut out, legend_x + 18.0, legend_y + 11.0, "start", &curve.name);
-    }
-    out + "</svg>\n"
-}
-
-fn write_curve(out: &mut String, pixels: &[(f64, f64)], color: &str) {
-    let points: Vec<String> = pixels.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
-    let points = points.join(" ");
-    let _ = writeln!(
-        out,
-        r#"<polyline points="{points}" fill="none" stroke="{color}" stroke-width="2"/>"#
-    );
-
-    for (x, y) in pixels {
-        let _ = writeln!(out, r#"<circle cx="{x:.1}" cy="{y:.1}" r="3" fill="{color}"/>"#);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -221,19 +139,5 @@ mod tests {
         assert_eq!(widths.len(), 2);
         assert_eq!(widths[1], 2.0 * widths[0]);
         assert!(picture.contains("put &amp; get"));
-    }
-
-    #[test]
-    fn x_axis_is_logarithmic() {
-        let points = vec![(1.0, 1.0), (10.0, 2.0), (100.0, 3.0)];
-        let picture =
-            line_chart("growth", "keys", "us", &[Curve { name: "put".to_owned(), points }]);
-        let line = picture.split("points=\"").nth(1).and_then(|rest| rest.split('"').next());
-        let xs: Vec<f64> = line
-            .expect("a curve")
-            .split(' ')
-            .filter_map(|point| point.split(',').next()?.parse().ok())
-            .collect();
-        assert_eq!(xs, [70.0, 365.0, 660.0]);
     }
 }

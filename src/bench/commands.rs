@@ -188,17 +188,6 @@ static COMMANDS: &[CommandSpec] = &[
     ),
     spec("fill", "Writes all keys once, in large transactions", &[]),
     spec("grant", "Grants leases", &[flag("ttl", Int, "3600", "TTL in seconds")]),
-    spec(
-        "growth",
-        "Starts each server and measures how costs grow with keys and revisions",
-        &[
-            NORN,
-            ETCD,
-            REPORT,
-            flag("key-counts", List, "10000,100000,1000000,5000000", "numbers of keys"),
-            flag("revision-counts", List, "1,100,10000", "revisions of each of 100 keys"),
-        ],
-    ),
     spec("keepalive", "Renews leases on one stream per client", &[]),
     spec(
         "kube",
@@ -237,6 +226,18 @@ static COMMANDS: &[CommandSpec] = &[
             flag("watchers", Int, "1000", "watches"),
             flag("streams", Int, "10", "streams they are spread over"),
             flag("watched-keys", Int, "1", "keys they are spread over"),
+        ],
+    ),
+    spec(
+        "wide",
+        "Starts each server and measures every feature and tool at two sizes, worst first",
+        &[
+            NORN,
+            ETCD,
+            REPORT,
+            flag("rounds", Int, "3", "rounds, of which the medians are shown"),
+            flag("only", List, "", "only rows whose name contains one of these, such as \"ctl:\""),
+            flag("shrink", Int, "1", "divide all sizes by this"),
         ],
     ),
 ];

@@ -186,7 +186,7 @@ impl ServerRound<'_> {
 
         let tls = TlsFiles { skip_verify: true, ..TlsFiles::default() }
             .connector()
-            .map_err(BenchError::Tls)?;
+            .map_err(BenchError::Client)?;
         let secure = Options {
             endpoints: servers.secure_endpoints(),
             tls: Some(Arc::new(tls)),

@@ -15,7 +15,21 @@ pub(crate) enum BenchError {
     #[error(transparent)]
     Decode(#[from] prost::DecodeError),
     #[error(transparent)]
-    Tls(norn_client::Error),
+    Client(#[from] norn_client::Error),
+    #[error(transparent)]
+    Http(#[from] hyper::Error),
+    #[error("HTTP status {0}")]
+    HttpStatus(http::StatusCode),
+    #[error(transparent)]
+    WebSocket(#[from] Box<tokio_tungstenite::tungstenite::Error>),
+    #[error("the server has ended a stream")]
+    StreamEnded,
+    #[error("the server has cancelled a watch: {0}")]
+    WatchCancelled(String),
+    #[error("{actual} {what} instead of {expected}")]
+    WrongCount { what: &'static str, actual: usize, expected: usize },
+    #[error("not finished within {0:?}")]
+    RowTimeout(std::time::Duration),
     #[error("invalid JSON: {0}")]
     Json(#[source] serde_json::Error),
     #[error("not the results of a comparison")]

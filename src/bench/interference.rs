@@ -175,7 +175,7 @@ fn measure(
     let name = "5,000 handshakes";
     if plan.is_selected(name) {
         let tls = TlsFiles { skip_verify: true, ..TlsFiles::default() };
-        let tls = Some(Arc::new(tls.connector().map_err(BenchError::Tls)?));
+        let tls = Some(Arc::new(tls.connector().map_err(BenchError::Client)?));
         let secure = Options { endpoints: servers.secure_endpoints(), tls, ..options.clone() };
         compare(name, plan.rounds, &mut |is_done| {
             repeat_until_done(is_done, Duration::ZERO, || block_on(connect_all(&secure)))

@@ -8,7 +8,6 @@ mod commands;
 mod compare;
 mod error;
 mod fan_out;
-mod growth;
 mod histogram;
 mod interference;
 mod kube;
@@ -29,6 +28,7 @@ mod stress;
 mod table;
 mod unary;
 mod whole_store;
+mod wide;
 mod wire;
 
 use std::path::{Path, PathBuf};
@@ -145,12 +145,6 @@ fn binaries(line: &CommandLine) -> CommandResult<Vec<(String, PathBuf)>> {
     Ok(binaries)
 }
 
-fn parse_numbers(line: &CommandLine, name: &str) -> CommandResult<Vec<u64>> {
-    let numbers: Result<Vec<u64>, _> =
-        non_empty_values(line, name).iter().map(|text| text.parse()).collect();
-    numbers.or_else(|error| bad_args(format!("bad --{name}: {error}")))
-}
-
 fn run_command(args: &[String]) -> CommandResult {
     let grammar = commands::grammar();
     let line = match grammar.parse(args, &[])? {
@@ -167,7 +161,7 @@ fn run_command(args: &[String]) -> CommandResult {
     }
 
     let options = parse_options(&line)?;
-    if matches!(name, "availability" | "beside" | "compare" | "growth" | "large-store" | "strain") {
+    if matches!(name, "availability" | "beside" | "compare" | "large-store" | "strain" | "wide") {
         return run_comparison(name, &line, args, options);
     }
 
@@ -366,9 +360,10 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
             let table = interference::run(&plan).map_err(error_exit)?;
             publish::interference_report(&table, args)
         }
-        "growth" => {
-            let charts = growth::run(&growth_plan(line, binaries, base)?).map_err(error_exit)?;
-            publish::growth_report(&charts, args)
+        "wide" => {
+            let results = wide::run(&wide_plan(line, binaries)).map_err(error_exit)?;
+            failures = results.failures.len();
+            publish::wide_report(&results, args)
         }
         _ => {
             let table = stress::run(&stress_plan(line, binaries, base)).map_err(error_exit)?;
@@ -416,15 +411,13 @@ fn interference_plan(
     }
 }
 
-fn growth_plan(
-    line: &CommandLine,
-    binaries: Vec<(String, PathBuf)>,
-    base: Options,
-) -> CommandResult<growth::Plan> {
-    let keys = parse_numbers(line, "key-counts")?;
-    let revisions = parse_numbers(line, "revision-counts")?;
-
-    Ok(growth::Plan { binaries, keys, revisions, base })
+fn wide_plan(line: &CommandLine, binaries: Vec<(String, PathBuf)>) -> wide::Plan {
+    wide::Plan {
+        binaries,
+        only: non_empty_values(line, "only"),
+        rounds: line.int("rounds").max(1) as usize,
+        shrink: line.int("shrink").max(1) as usize,
+    }
 }
 
 fn stress_plan(

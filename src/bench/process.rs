@@ -5,6 +5,9 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike as _;
+
 use crate::error::BenchError;
 
 /// User and system time that a process has used so far.
@@ -40,16 +43,36 @@ pub(crate) fn busiest_thread_cpu(pids: &[u32], before: &BTreeMap<u32, Duration>)
     thread_cpu(pids).into_iter().map(since).max().unwrap_or_default()
 }
 
-/// The CPU time of a process's present threads, to the nanosecond instead of the clock tick.
-pub(crate) fn precise_cpu_time(pid: u32) -> Option<Duration> {
-    let mut nanoseconds = 0;
+/// The CPU time of these processes, to the nanosecond instead of the clock tick. It includes the
+/// threads that have ended.
+#[cfg(target_os = "linux")]
+pub(crate) fn precise_cpu_sum(pids: &[u32]) -> std::io::Result<Duration> {
+    let cpu_time = |pid: &u32| {
+        let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.cast_signed()))?;
+        Ok(Duration::from(clock.now()?))
+    };
+    pids.iter().map(cpu_time).sum()
+}
 
-    for task in std::fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten() {
-        // A thread may have ended meanwhile.
-        let stat = std::fs::read_to_string(task.path().join("schedstat")).unwrap_or_default();
-        nanoseconds += stat.split(' ').next().and_then(|time| time.parse().ok()).unwrap_or(0);
-    }
-    Some(Duration::from_nanos(nanoseconds))
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn precise_cpu_sum(_pids: &[u32]) -> std::io::Result<Duration> {
+    Err(std::io::Error::new(std::io::ErrorKind::Unsupported, "this measurement needs Linux"))
+}
+
+/// The CPU time of all child processes that have been waited for.
+pub(crate) fn children_cpu_time() -> std::io::Result<Duration> {
+    let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
+    let micros = (usage.user_time() + usage.system_time()).num_microseconds();
+
+    Ok(Duration::from_micros(micros.cast_unsigned()))
+}
+
+/// The time for which the calling thread has waited for a CPU. Zero if the kernel does not tell.
+pub(crate) fn own_scheduling_delay() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    let nanoseconds = stat.split(' ').nth(1).and_then(|time| time.parse().ok());
+
+    Duration::from_nanos(nanoseconds.unwrap_or(0))
 }
 
 pub(crate) fn cpu_sum(pids: &[u32]) -> Duration {
@@ -59,6 +82,15 @@ pub(crate) fn cpu_sum(pids: &[u32]) -> Duration {
 /// Resident memory of a process in bytes.
 pub(crate) fn rss(pid: u32) -> Option<u64> {
     status_field(pid, "VmRSS:").map(|kib| kib * 1024)
+}
+
+/// The highest resident memory of a process in bytes, since its start or [`reset_peak_rss`].
+pub(crate) fn peak_rss(pid: u32) -> Option<u64> {
+    status_field(pid, "VmHWM:").map(|kib| kib * 1024)
+}
+
+pub(crate) fn reset_peak_rss(pid: u32) -> std::io::Result<()> {
+    std::fs::write(format!("/proc/{pid}/clear_refs"), "5")
 }
 
 /// The number in a line of `/proc/PID/status`.

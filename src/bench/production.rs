@@ -40,6 +40,10 @@ pub(crate) const ONE_MEMBER: [Workload; 2] = [
 pub(crate) const READ_KEY: &str = "read";
 const CONNECTIONS_MAX: u32 = 10;
 
+pub(crate) const P256_KEY: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
+pub(crate) const CERT_FILE: &str = "cert.pem";
+pub(crate) const KEY_FILE: &str = "key.pem";
+
 /// The result of one workload. All times are in microseconds.
 pub(crate) struct Measurement {
     /// The CPU time of all members per request.
@@ -65,21 +69,9 @@ impl Target {
     /// One self-signed certificate is the CA, and identifies all members and clients.
     pub(crate) fn secure_cluster(binary: &Path, dir: &Path) -> Result<Target, BenchError> {
         std::fs::create_dir_all(dir)?;
-        let cert = dir.join("cert.pem").display().to_string();
-        let key = dir.join("key.pem").display().to_string();
-        run(Command::new("openssl")
-            .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes".split(' '))
-            .args(["-subj", "/CN=nornbench", "-addext", "subjectAltName=IP:127.0.0.1"])
-            .args(["-out", &cert, "-keyout", &key]))?;
+        let (cert, key) = self_signed_certificate(dir, P256_KEY)?;
 
-        let flags = ["", "peer-"].into_iter().flat_map(|side| {
-            [
-                format!("--{side}cert-file={cert}"),
-                format!("--{side}key-file={key}"),
-                format!("--{side}trusted-ca-file={cert}"),
-                format!("--{side}client-cert-auth"),
-            ]
-        });
+        let flags = ["", "peer-"].into_iter().flat_map(|side| mutual_tls_flags(side, &cert, &key));
         let launch = Launch { flags: flags.collect(), has_peer_tls: true, ..Launch::default() };
         let servers = LocalCluster::launch(binary, dir, 3, launch)?;
 
@@ -131,6 +123,33 @@ impl Target {
     }
 }
 
+/// Writes a certificate for 127.0.0.1 and its key into `dir`, and returns their paths. `key_type`
+/// is the argument of `openssl req -newkey`.
+pub(crate) fn self_signed_certificate(
+    dir: &Path,
+    key_type: &str,
+) -> Result<(String, String), BenchError> {
+    let cert = dir.join(CERT_FILE).display().to_string();
+    let key = dir.join(KEY_FILE).display().to_string();
+
+    run(Command::new("openssl")
+        .args(["req", "-x509", "-nodes", "-newkey"])
+        .args(key_type.split(' '))
+        .args(["-subj", "/CN=nornbench", "-addext", "subjectAltName=IP:127.0.0.1"])
+        .args(["-out", &cert, "-keyout", &key]))?;
+    Ok((cert, key))
+}
+
+/// The flags of a member whose certificate is also the CA. `side` is empty, or `peer-`.
+pub(crate) fn mutual_tls_flags(side: &str, cert: &str, key: &str) -> [String; 4] {
+    [
+        format!("--{side}cert-file={cert}"),
+        format!("--{side}key-file={key}"),
+        format!("--{side}trusted-ca-file={cert}"),
+        format!("--{side}client-cert-auth"),
+    ]
+}
+
 /// Reads a latency from the report of `benchmark`, which has lines such as `99% in 0.25 secs.`
 fn percentile_micros(report: &str, percent: u32) -> Option<f64> {
     let prefix = format!("{percent}% in ");
@@ -140,7 +159,7 @@ fn percentile_micros(report: &str, percent: u32) -> Option<f64> {
 }
 
 /// Runs a program, and returns its standard output.
-fn run(command: &mut Command) -> Result<String, BenchError> {
+pub(crate) fn run(command: &mut Command) -> Result<String, BenchError> {
     let binary = Path::new(command.get_program()).to_owned();
     let name = binary.display().to_string();
     let output = command.output().map_err(|source| BenchError::Spawn { binary, source })?;

@@ -2,3 +2,4 @@
 
 pub(crate) mod bench;
 pub(crate) mod bench_availability;
+pub(crate) mod bench_wide;

@@ -22,7 +22,7 @@ use super::servers::{Servers, Target, status};
 use super::traffic::block_on;
 use super::{Cell, Result, Scenario, Verdict};
 use crate::local_cluster::{Launch, PeerProxy};
-use crate::process::{cpu_sum, precise_cpu_time, read_bytes};
+use crate::process::{precise_cpu_sum, read_bytes};
 
 const QUOTA_FLAG: &str = "--quota-backend-bytes=68719476736";
 const CALL_TIMEOUT: Duration = Duration::from_secs(1_800);
@@ -142,10 +142,7 @@ struct Cost {
 impl Cost {
     fn since_start(servers: &Servers) -> Cost {
         let pids = servers.pids();
-
-        // Clock ticks include the threads that have ended, but are too coarse for short work.
-        let precise: Duration = pids.iter().copied().filter_map(precise_cpu_time).sum();
-        let cpu = precise.max(cpu_sum(&pids));
+        let cpu = precise_cpu_sum(&pids).unwrap_or_default();
 
         Cost { cpu, read_bytes: pids.into_iter().filter_map(read_bytes).sum() }
     }
