@@ -59,6 +59,15 @@ pub(crate) fn precise_cpu_sum(_pids: &[u32]) -> std::io::Result<Duration> {
     Err(std::io::Error::new(std::io::ErrorKind::Unsupported, "this measurement needs Linux"))
 }
 
+/// Whether a thread of the process runs, or waits for a CPU or for a disk.
+pub(crate) fn has_active_thread(pid: u32) -> bool {
+    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let mut stats = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("stat")).ok());
+
+    // The state follows the name, which is in parentheses and may contain anything.
+    stats.any(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['R', 'D'])))
+}
+
 /// The CPU time of all child processes that have been waited for.
 pub(crate) fn children_cpu_time() -> std::io::Result<Duration> {
     let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;

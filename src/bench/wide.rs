@@ -5,8 +5,10 @@
 //! Norn. The probe has its own pass, so that its cost is in no ratio.
 
 mod dataset;
+mod filling;
 mod http;
 mod meter;
+mod outcome;
 mod probe;
 mod ranking;
 mod row;

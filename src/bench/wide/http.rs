@@ -13,7 +13,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use super::row::{Outcome, expect_count};
+use super::outcome::{Outcome, expect_count};
 use crate::error::BenchError;
 
 /// Any 16 bytes in base64 are a valid key.

@@ -65,8 +65,11 @@ pub(crate) async fn settle(pids: &[u32]) -> io::Result<Duration> {
     loop {
         tokio::time::sleep(QUIET_INTERVAL).await;
 
+        // On a busy machine, a process can have work left although it has used no CPU.
+        let is_active = pids.iter().copied().any(process::has_active_thread);
         let now = process::precise_cpu_sum(pids)?;
-        if now - before < QUIET_CPU_MAX || Instant::now() > deadline {
+
+        if (!is_active && now - before < QUIET_CPU_MAX) || Instant::now() > deadline {
             return Ok(now);
         }
         before = now;

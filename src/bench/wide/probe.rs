@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use super::row::Outcome;
+use super::outcome::Outcome;
 use crate::error::BenchError;
 use crate::process;
 use crate::run::block_on;

@@ -3,10 +3,8 @@
 use futures_util::future::LocalBoxFuture;
 
 use super::meter::Cost;
+use super::outcome::Outcome;
 use super::trial::{Setup, Trial};
-use crate::error::BenchError;
-
-pub(crate) type Outcome<T = ()> = Result<T, BenchError>;
 
 /// Rows that run on one cluster, in order. Each must also work without the others.
 pub(crate) struct Group {
@@ -70,18 +68,6 @@ pub(crate) fn write(name: &str, run: impl AsyncFn(&mut Trial) -> Outcome<Cost> +
 /// A row without another client: a tool, a start, or an idle server.
 pub(crate) fn alone(name: &str, run: impl AsyncFn(&mut Trial) -> Outcome<Cost> + 'static) -> Row {
     Row::new(name, Probing::None, run)
-}
-
-/// Fails unless a result has the right size, so that a failure cannot look cheap.
-pub(crate) fn expect_count(what: &'static str, actual: usize, expected: usize) -> Outcome {
-    if actual == expected {
-        return Ok(());
-    }
-    Err(BenchError::WrongCount { what, actual, expected })
-}
-
-pub(crate) fn expect_at_least(what: &'static str, actual: usize, expected: usize) -> Outcome {
-    expect_count(what, actual.min(expected), expected)
 }
 
 /// An async closure that can be boxed.

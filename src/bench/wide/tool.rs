@@ -8,7 +8,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 
 use super::meter::Cost;
-use super::row::{Outcome, expect_at_least};
+use super::outcome::{Outcome, expect_at_least};
 use super::trial::Trial;
 use crate::error::BenchError;
 use crate::process;

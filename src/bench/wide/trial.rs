@@ -14,8 +14,8 @@ use prost::Message;
 
 use super::dataset::Stored;
 use super::meter::{Cost, Meter, settle};
+use super::outcome::Outcome;
 use super::probe::Probe;
-use super::row::Outcome;
 use crate::error::BenchError;
 use crate::local_cluster::{Launch, LocalCluster};
 use crate::production;

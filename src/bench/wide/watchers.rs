@@ -8,7 +8,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message;
 
-use super::row::{Outcome, expect_count};
+use super::outcome::{Outcome, expect_count};
 use super::trial::Trial;
 use crate::error::BenchError;
 

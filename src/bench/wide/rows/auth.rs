@@ -6,7 +6,8 @@ use norn_proto::{authpb, etcdserverpb as pb};
 use super::kv;
 use super::leases::{LONG_TTL, grant};
 use crate::wide::dataset::{Dataset, get};
-use crate::wide::row::{Group, Outcome, Row, expect_at_least, expect_count, read, write};
+use crate::wide::outcome::{Outcome, expect_at_least, expect_count};
+use crate::wide::row::{Group, Row, read, write};
 use crate::wide::trial::{PASSWORD, Setup, Trial, concurrently};
 
 /// Each signing method, and the arguments with which `openssl` prints a key for it.

@@ -8,7 +8,8 @@ use crate::error::BenchError;
 use crate::process::metrics;
 use crate::wide::dataset::{Dataset, Stored};
 use crate::wide::meter::Cost;
-use crate::wide::row::{Group, Outcome, Row, alone, expect_count};
+use crate::wide::outcome::{Outcome, expect_count};
+use crate::wide::row::{Group, Row, alone};
 use crate::wide::tool::{Program, Tool};
 use crate::wide::trial::{Setup, Trial};
 

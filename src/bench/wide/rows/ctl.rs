@@ -10,7 +10,8 @@ use super::leases::{LONG_TTL, ensure_leases, grant};
 use super::ranges::delete_all;
 use crate::wide::dataset::{self, Dataset};
 use crate::wide::meter::Cost;
-use crate::wide::row::{Group, Outcome, Row, alone, expect_at_least, expect_count};
+use crate::wide::outcome::{Outcome, expect_at_least, expect_count};
+use crate::wide::row::{Group, Row, alone};
 use crate::wide::tool::{Program, Tool};
 use crate::wide::trial::{Setup, Trial};
 

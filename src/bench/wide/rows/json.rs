@@ -9,7 +9,8 @@ use super::watches::{PUTS, SHARED_KEY, put_in_turn};
 use crate::wide::dataset::{Dataset, Stored};
 use crate::wide::http::{HttpConnection, JsonWatch, Transport, count_fields};
 use crate::wide::meter::Cost;
-use crate::wide::row::{Group, Outcome, Row, expect_count, read, write};
+use crate::wide::outcome::{Outcome, expect_count};
+use crate::wide::row::{Group, Row, read, write};
 use crate::wide::trial::{Setup, Trial};
 
 const KEYS: Dataset = Dataset::new("/keys/", 2_000);

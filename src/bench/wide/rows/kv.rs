@@ -7,7 +7,8 @@ use pb::request_op::Request;
 
 use crate::requests::compare_mod;
 use crate::wide::dataset::{Dataset, get, txn};
-use crate::wide::row::{Group, Outcome, Row, expect_count, read, write};
+use crate::wide::outcome::{Outcome, expect_count};
+use crate::wide::row::{Group, Row, read, write};
 use crate::wide::trial::{Setup, Trial};
 
 const KEYS: Dataset = Dataset::new("/keys/", 1_000);

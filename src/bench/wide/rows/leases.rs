@@ -5,7 +5,8 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use crate::wide::dataset::Dataset;
-use crate::wide::row::{Group, Outcome, Row, expect_at_least, expect_count, read, write};
+use crate::wide::outcome::{Outcome, expect_at_least, expect_count};
+use crate::wide::row::{Group, Row, read, write};
 use crate::wide::trial::{Setup, Trial, concurrently};
 use crate::wide::watchers::{Watchers, next_message, open_stream};
 

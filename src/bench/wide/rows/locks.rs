@@ -6,7 +6,8 @@ use norn_proto::{v3electionpb as election, v3lockpb as lock};
 
 use super::leases::{LONG_TTL, ensure_leases, grant};
 use crate::error::BenchError;
-use crate::wide::row::{Group, Outcome, Row, write};
+use crate::wide::outcome::Outcome;
+use crate::wide::row::{Group, Row, write};
 use crate::wide::trial::{Setup, Trial};
 
 const LOCK: Method<lock::LockRequest, lock::LockResponse> = method("/v3lockpb.Lock/Lock");

@@ -9,7 +9,8 @@ use norn_proto::etcdserverpb as pb;
 use super::{kv, leases};
 use crate::production::{CERT_FILE, KEY_FILE, P256_KEY};
 use crate::wide::http::HttpConnection;
-use crate::wide::row::{Group, Outcome, Row, alone, expect_at_least, expect_count, read, write};
+use crate::wide::outcome::{Outcome, expect_at_least, expect_count};
+use crate::wide::row::{Group, Row, alone, read, write};
 use crate::wide::tool::{Program, Tool};
 use crate::wide::trial::{Setup, Trial};
 

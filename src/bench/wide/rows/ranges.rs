@@ -8,7 +8,8 @@ use pb::request_op::Request;
 
 use super::kv::{expect_keys, expect_responses};
 use crate::wide::dataset::{Dataset, Order, Stored, get, txn};
-use crate::wide::row::{Group, Outcome, Row, expect_at_least, expect_count, read, write};
+use crate::wide::outcome::{Outcome, expect_at_least, expect_count};
+use crate::wide::row::{Group, Row, read, write};
 use crate::wide::trial::{Setup, Trial};
 
 const KEYS: Dataset = Dataset { order: Order::Random, ..Dataset::new("/keys/", 20_000) };

@@ -2,7 +2,8 @@
 
 use crate::wide::dataset::{Dataset, Order, Stored};
 use crate::wide::meter::Cost;
-use crate::wide::row::{Group, Outcome, Row, alone, expect_count};
+use crate::wide::outcome::{Outcome, expect_count};
+use crate::wide::row::{Group, Row, alone};
 use crate::wide::tool::{Program, Tool};
 use crate::wide::trial::{Setup, Trial};
 

@@ -7,7 +7,8 @@ use norn_proto::etcdserverpb as pb;
 use pb::watch_create_request::FilterType;
 
 use crate::wide::dataset::{Dataset, Shape, Stored, watch};
-use crate::wide::row::{Group, Outcome, Row, alone, read, write};
+use crate::wide::outcome::Outcome;
+use crate::wide::row::{Group, Row, alone, read, write};
 use crate::wide::trial::{Setup, Trial, concurrently};
 use crate::wide::watchers::Watchers;
 
