@@ -7,6 +7,7 @@
 pub mod commands;
 pub mod connect;
 mod context;
+mod encoding;
 pub mod flag_defaults;
 pub mod print;
 pub mod progress;

@@ -5,16 +5,19 @@
 
 mod fields;
 mod json;
+mod json_object;
+mod output;
 mod proto;
 mod simple;
 mod table;
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use norn_command::exit::{self, CommandError, CommandResult};
 use norn_go as go;
 use norn_proto::{etcdserverpb as pb, mvccpb};
+
+use self::output::Output;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
@@ -102,25 +105,24 @@ impl Printer {
         Ok(Self { format, hex, values_only: false })
     }
 
-    pub(crate) fn render(&self, reply: &Reply<'_>) -> Result<Vec<u8>, Unsupported> {
-        let mut out = Vec::new();
+    fn render(&self, out: &mut Output<'_>, reply: &Reply<'_>) -> Result<(), Unsupported> {
         match self.format {
-            Format::Simple => simple::render(&mut out, reply, self),
-            Format::Fields => fields::render(&mut out, reply, self.hex)?,
-            Format::Json => json::render(&mut out, reply, self.hex),
-            Format::Protobuf => proto::render(&mut out, reply)?,
-            Format::Table => table::render(&mut out, reply)?,
+            Format::Simple => simple::render(out, reply, self),
+            Format::Fields => fields::render(out, reply, self.hex)?,
+            Format::Json => json::render(out, reply, self.hex),
+            Format::Protobuf => proto::render(out, reply)?,
+            Format::Table => table::render(out, reply)?,
         }
-        Ok(out)
+        Ok(())
     }
 
     /// Fails if the format cannot show this kind of reply.
     pub(crate) fn check(&self, reply: &Reply<'_>) -> CommandResult {
-        self.render_or_fail(reply).map(drop)
+        self.render_or_fail(&mut Output::new(&mut std::io::sink()), reply)
     }
 
-    fn render_or_fail(&self, reply: &Reply<'_>) -> CommandResult<Vec<u8>> {
-        self.render(reply).map_err(|Unsupported| {
+    fn render_or_fail(&self, out: &mut Output<'_>, reply: &Reply<'_>) -> CommandResult {
+        self.render(out, reply).map_err(|Unsupported| {
             let name = match self.format {
                 Format::Fields => "fields",
                 Format::Json => "json",
@@ -133,10 +135,11 @@ impl Printer {
     }
 
     pub(crate) fn print(&self, reply: &Reply<'_>) -> CommandResult {
-        let out = self.render_or_fail(reply)?;
-
         let mut stdout = std::io::stdout().lock();
-        match stdout.write_all(&out).and_then(|()| stdout.flush()) {
+        let mut out = Output::new(&mut stdout);
+        self.render_or_fail(&mut out, reply)?;
+
+        match out.finish() {
             // Without this exit, a watch would run forever after its reader has closed the pipe.
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
                 norn_go::exit_with_sigpipe_status()

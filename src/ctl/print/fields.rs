@@ -1,24 +1,27 @@
 //! The `fields` format: lines of the form `"Name" : value`.
 
+use std::fmt::Display;
+
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::{authpb, mvccpb};
 use pb::response_op::Response;
 
+use super::output::Output;
 use super::simple::alarm_name;
 use super::{Health, Reply, Unsupported, is_put};
 
-struct FieldWriter<'a> {
-    out: &'a mut Vec<u8>,
+struct FieldWriter<'a, 'w> {
+    out: &'a mut Output<'w>,
     hex: bool,
 }
 
-impl FieldWriter<'_> {
-    fn field(&mut self, name: &str, value: impl std::fmt::Display) {
-        self.out.extend_from_slice(format!("\"{name}\" : {value}\n").as_bytes());
+impl FieldWriter<'_, '_> {
+    fn field(&mut self, name: impl Display, value: impl Display) {
+        writeln!(self.out, "\"{name}\" : {value}");
     }
 
-    fn quoted(&mut self, name: &str, value: &[u8]) {
+    fn quoted(&mut self, name: impl Display, value: &[u8]) {
         self.field(name, go::quote(value));
     }
 
@@ -26,7 +29,7 @@ impl FieldWriter<'_> {
         if self.hex { self.field(name, format!("{value:x}")) } else { self.field(name, value) }
     }
 
-    fn lease(&mut self, name: &str, value: i64) {
+    fn lease(&mut self, name: impl Display, value: i64) {
         if self.hex { self.field(name, format!("{value:016x}")) } else { self.field(name, value) }
     }
 
@@ -41,16 +44,16 @@ impl FieldWriter<'_> {
     }
 
     fn key_value(&mut self, prefix: &str, kv: &mvccpb::KeyValue) {
-        self.quoted(&format!("{prefix}Key"), &kv.key);
-        self.field(&format!("{prefix}CreateRevision"), kv.create_revision);
-        self.field(&format!("{prefix}ModRevision"), kv.mod_revision);
-        self.field(&format!("{prefix}Version"), kv.version);
-        self.quoted(&format!("{prefix}Value"), &kv.value);
-        self.lease(&format!("{prefix}Lease"), kv.lease);
+        self.quoted(format_args!("{prefix}Key"), &kv.key);
+        self.field(format_args!("{prefix}CreateRevision"), kv.create_revision);
+        self.field(format_args!("{prefix}ModRevision"), kv.mod_revision);
+        self.field(format_args!("{prefix}Version"), kv.version);
+        self.quoted(format_args!("{prefix}Value"), &kv.value);
+        self.lease(format_args!("{prefix}Lease"), kv.lease);
     }
 
     fn blank_line(&mut self) {
-        self.out.push(b'\n');
+        self.out.write(b"\n");
     }
 
     fn reply(&mut self, reply: &Reply<'_>) -> Result<(), Unsupported> {
@@ -208,7 +211,7 @@ impl FieldWriter<'_> {
         self.header(&response.header);
         let roles: String =
             response.roles.iter().map(|role| format!(" {}", go::quote(role.as_bytes()))).collect();
-        self.out.extend_from_slice(format!("\"Roles\" :{roles}\n").as_bytes());
+        self.out.write(format!("\"Roles\" :{roles}\n").as_bytes());
     }
 
     fn lease_id(&mut self, id: i64) {
@@ -235,6 +238,10 @@ impl FieldWriter<'_> {
     }
 }
 
-pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, hex: bool) -> Result<(), Unsupported> {
+pub(super) fn render(
+    out: &mut Output<'_>,
+    reply: &Reply<'_>,
+    hex: bool,
+) -> Result<(), Unsupported> {
     FieldWriter { out, hex }.reply(reply)
 }

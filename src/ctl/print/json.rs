@@ -1,379 +1,258 @@
 //! The `json` format: one object per reply. Field order and omissions follow Go's `encoding/json`
 //! for etcd's structs.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::mvccpb;
 use pb::response_op::Response;
 
+use super::json_object::{JsonObject, base64_string, nullable, object};
+use super::output::Output;
 use super::{Health, Reply};
 
-/// A JSON object that is being built. Methods named `..._always` write a field even if it is 0; the
-/// others leave it out.
-struct JsonObject {
-    text: String,
-    /// Whether ids are hexadecimal strings. That is `--hex`, for member commands only.
-    hex: bool,
+/// `hex` makes IDs hexadecimal strings, for member commands only.
+pub(super) fn render(out: &mut Output<'_>, reply: &Reply<'_>, hex: bool) {
+    match reply {
+        Reply::Health(all) => endpoints(out, all, health),
+        Reply::Status(all) => endpoints(out, all, status),
+        Reply::HashKv(all) => endpoints(out, all, hash_kv),
+        _ => object(out, |json| fields(json, reply, hex)),
+    }
+    out.write(b"\n");
 }
 
-impl JsonObject {
-    fn new() -> Self {
-        Self { text: "{".into(), hex: false }
-    }
+fn endpoints<T>(out: &mut Output<'_>, all: &[T], fill: fn(&mut JsonObject, &T)) {
+    nullable(out, all, |out, endpoint| object(out, |json| fill(json, endpoint)));
+}
 
-    fn raw(mut self, name: &str, json: &str) -> Self {
-        if self.text.len() > 1 {
-            self.text.push(',');
+fn fields(json: &mut JsonObject, reply: &Reply<'_>, hex: bool) {
+    match reply {
+        Reply::Get(response) => range(json, response),
+        Reply::Put(response) => put(json, response),
+        Reply::Delete(response) => delete(json, response),
+        Reply::Txn(response) => txn(json, response),
+        Reply::Watch(response) => watch(json, response),
+        Reply::LeaseGrant(response) => {
+            lease(json, response.header, response.id, response.ttl);
+            json.string_always("Error", &response.error);
         }
-        self.text.push('"');
-        self.text.push_str(name);
-        self.text.push_str("\":");
-        self.text.push_str(json);
-        self
-    }
-
-    fn number(self, name: &str, value: impl Into<i128>) -> Self {
-        match value.into() {
-            0 => self,
-            value => self.raw(name, &value.to_string()),
+        Reply::KeepAlive(response) => lease(json, response.header, response.id, response.ttl),
+        Reply::TimeToLive(response, _) => time_to_live(json, response),
+        Reply::Leases(response) => leases(json, response),
+        Reply::LeaseRevoke(_, response) => header(json, response.header),
+        Reply::Alarm(response) => alarms(json, response),
+        Reply::MemberAdd(response) => {
+            members(json, response.header, response.member.as_ref(), &response.members, hex);
         }
-    }
-
-    fn number_always(self, name: &str, value: impl Into<i128>) -> Self {
-        self.raw(name, &value.into().to_string())
-    }
-
-    fn id(self, name: &str, value: u64) -> Self {
-        if self.hex { self.raw(name, &format!("\"{value:x}\"")) } else { self.number(name, value) }
-    }
-
-    fn bool(self, name: &str, value: bool) -> Self {
-        if value { self.raw(name, "true") } else { self }
-    }
-
-    fn string(self, name: &str, value: &str) -> Self {
-        if value.is_empty() { self } else { self.raw(name, &go::json_string(value)) }
-    }
-
-    fn bytes(self, name: &str, value: &[u8]) -> Self {
-        if value.is_empty() { self } else { self.raw(name, &base64(value)) }
-    }
-
-    fn object(self, name: &str, value: Option<String>) -> Self {
-        match value {
-            Some(json) => self.raw(name, &json),
-            None => self,
+        Reply::MemberRemove(_, pb::MemberRemoveResponse { header, members: all })
+        | Reply::MemberUpdate(_, pb::MemberUpdateResponse { header, members: all })
+        | Reply::MemberPromote(_, pb::MemberPromoteResponse { header, members: all })
+        | Reply::MemberList(pb::MemberListResponse { header, members: all }) => {
+            members(json, *header, None, all, hex);
         }
-    }
-
-    fn list(self, name: &str, items: Vec<String>) -> Self {
-        if items.is_empty() { self } else { self.raw(name, &array(items)) }
-    }
-
-    fn strings(self, name: &str, items: &[String]) -> Self {
-        self.list(name, items.iter().map(|item| go::json_string(item)).collect())
-    }
-
-    fn header(self, header: &Option<pb::ResponseHeader>) -> Self {
-        let hex = self.hex;
-        let text = header.map(|header| {
-            JsonObject { hex, ..JsonObject::new() }
-                .id("cluster_id", header.cluster_id)
-                .id("member_id", header.member_id)
-                .number("revision", header.revision)
-                .number("raft_term", header.raft_term)
-                .finish()
-        });
-        self.object("header", text)
-    }
-
-    /// Adds the fields of the header to the object itself, as in replies about leases.
-    fn inline_header(self, header: &Option<pb::ResponseHeader>) -> Self {
-        let header = header.unwrap_or_default();
-        self.number("cluster_id", header.cluster_id)
-            .number("member_id", header.member_id)
-            .number("revision", header.revision)
-            .number("raft_term", header.raft_term)
-    }
-
-    fn finish(mut self) -> String {
-        self.text.push('}');
-        self.text
-    }
-}
-
-fn base64(bytes: &[u8]) -> String {
-    format!("\"{}\"", STANDARD.encode(bytes))
-}
-
-fn array(items: Vec<String>) -> String {
-    format!("[{}]", items.join(","))
-}
-
-fn key_value(kv: &mvccpb::KeyValue) -> String {
-    JsonObject::new()
-        .bytes("key", &kv.key)
-        .number("create_revision", kv.create_revision)
-        .number("mod_revision", kv.mod_revision)
-        .number("version", kv.version)
-        .bytes("value", &kv.value)
-        .number("lease", kv.lease)
-        .finish()
-}
-
-fn range(response: &pb::RangeResponse) -> String {
-    JsonObject::new()
-        .header(&response.header)
-        .list("kvs", response.kvs.iter().map(key_value).collect())
-        .bool("more", response.more)
-        .number("count", response.count)
-        .finish()
-}
-
-fn put(response: &pb::PutResponse) -> String {
-    JsonObject::new()
-        .header(&response.header)
-        .object("prev_kv", response.prev_kv.as_ref().map(key_value))
-        .finish()
-}
-
-fn delete(response: &pb::DeleteRangeResponse) -> String {
-    JsonObject::new()
-        .header(&response.header)
-        .number("deleted", response.deleted)
-        .list("prev_kvs", response.prev_kvs.iter().map(key_value).collect())
-        .finish()
-}
-
-fn txn(response: &pb::TxnResponse) -> String {
-    let responses = response.responses.iter().map(|op| {
-        let inner = match &op.response {
-            Some(Response::ResponseRange(response)) => {
-                JsonObject::new().raw("response_range", &range(response)).finish()
-            }
-            Some(Response::ResponsePut(response)) => {
-                JsonObject::new().raw("response_put", &put(response)).finish()
-            }
-            Some(Response::ResponseDeleteRange(response)) => {
-                JsonObject::new().raw("response_delete_range", &delete(response)).finish()
-            }
-            Some(Response::ResponseTxn(response)) => {
-                JsonObject::new().raw("response_txn", &txn(response)).finish()
-            }
-            None => "null".into(),
-        };
-        JsonObject::new().raw("Response", &inner).finish()
-    });
-    JsonObject::new()
-        .header(&response.header)
-        .bool("succeeded", response.succeeded)
-        .list("responses", responses.collect())
-        .finish()
-}
-
-fn watch(response: &pb::WatchResponse) -> String {
-    let events: Vec<String> = response
-        .events
-        .iter()
-        .map(|event| {
-            JsonObject::new()
-                .number("type", event.r#type)
-                .object("kv", event.kv.as_ref().map(key_value))
-                .object("prev_kv", event.prev_kv.as_ref().map(key_value))
-                .finish()
-        })
-        .collect();
-    let header = JsonObject::new().inline_header(&response.header).finish();
-    JsonObject::new()
-        .raw("Header", &header)
-        .raw("Events", &array(events))
-        .number_always("CompactRevision", response.compact_revision)
-        .raw("Canceled", &response.canceled.to_string())
-        .raw("Created", &response.created.to_string())
-        .raw("CancelReason", &go::json_string(&response.cancel_reason))
-        .finish()
-}
-
-fn member(member: &pb::Member, hex: bool) -> String {
-    JsonObject { hex, ..JsonObject::new() }
-        .id("ID", member.id)
-        .string("name", &member.name)
-        .strings("peerURLs", &member.peer_ur_ls)
-        .strings("clientURLs", &member.client_ur_ls)
-        .bool("isLearner", member.is_learner)
-        .finish()
-}
-
-fn members(header: &Option<pb::ResponseHeader>, all: &[pb::Member], hex: bool) -> String {
-    let list = all.iter().map(|listed| member(listed, hex)).collect();
-    JsonObject { hex, ..JsonObject::new() }.header(header).list("members", list).finish()
-}
-
-fn health(health: &Health) -> String {
-    JsonObject::new()
-        .raw("endpoint", &go::json_string(&health.endpoint))
-        .raw("health", &health.healthy.to_string())
-        .raw("took", &go::json_string(&go::format_duration(health.took)))
-        .string("error", &health.error)
-        .finish()
-}
-
-fn status(endpoint: &str, status: &pb::StatusResponse) -> String {
-    let downgrade = status.downgrade_info.as_ref().map(|info| {
-        JsonObject::new()
-            .bool("enabled", info.enabled)
-            .string("targetVersion", &info.target_version)
-            .finish()
-    });
-    let inner = JsonObject::new()
-        .header(&status.header)
-        .string("version", &status.version)
-        .number("dbSize", status.db_size)
-        .number("leader", status.leader)
-        .number("raftIndex", status.raft_index)
-        .number("raftTerm", status.raft_term)
-        .number("raftAppliedIndex", status.raft_applied_index)
-        .strings("errors", &status.errors)
-        .number("dbSizeInUse", status.db_size_in_use)
-        .bool("isLearner", status.is_learner)
-        .string("storageVersion", &status.storage_version)
-        .number("dbSizeQuota", status.db_size_quota)
-        .object("downgradeInfo", downgrade)
-        .finish();
-    JsonObject::new().raw("Endpoint", &go::json_string(endpoint)).raw("Status", &inner).finish()
-}
-
-fn hash_kv(endpoint: &str, response: &pb::HashKvResponse) -> String {
-    let inner = JsonObject::new()
-        .header(&response.header)
-        .number("hash", response.hash)
-        .number("compact_revision", response.compact_revision)
-        .number("hash_revision", response.hash_revision)
-        .finish();
-    JsonObject::new().raw("Endpoint", &go::json_string(endpoint)).raw("HashKV", &inner).finish()
-}
-
-/// A list that is `null` when it is empty, like one that Go builds with `append`.
-fn nullable(items: Vec<String>) -> String {
-    if items.is_empty() { "null".into() } else { array(items) }
-}
-
-fn header_only(header: &Option<pb::ResponseHeader>) -> String {
-    JsonObject::new().header(header).finish()
-}
-
-fn lease_grant(response: &pb::LeaseGrantResponse) -> String {
-    JsonObject::new()
-        .inline_header(&response.header)
-        .number_always("ID", response.id)
-        .number_always("TTL", response.ttl)
-        .raw("Error", &go::json_string(&response.error))
-        .finish()
-}
-
-fn time_to_live(response: &pb::LeaseTimeToLiveResponse) -> String {
-    JsonObject::new()
-        .inline_header(&response.header)
-        .number_always("id", response.id)
-        .number_always("ttl", response.ttl)
-        .number_always("granted-ttl", response.granted_ttl)
-        .raw("keys", &nullable(response.keys.iter().map(|key| base64(key)).collect()))
-        .finish()
-}
-
-fn leases(response: &pb::LeaseLeasesResponse) -> String {
-    let leases = response
-        .leases
-        .iter()
-        .map(|lease| JsonObject::new().number_always("id", lease.id).finish());
-    JsonObject::new()
-        .inline_header(&response.header)
-        .raw("leases", &array(leases.collect()))
-        .finish()
-}
-
-fn alarms(response: &pb::AlarmResponse) -> String {
-    let alarms = response.alarms.iter().map(|alarm| {
-        JsonObject::new().number("memberID", alarm.member_id).number("alarm", alarm.alarm).finish()
-    });
-    JsonObject::new().header(&response.header).list("alarms", alarms.collect()).finish()
-}
-
-fn role(response: &pb::AuthRoleGetResponse) -> String {
-    let perm = response.perm.iter().map(|permission| {
-        JsonObject::new()
-            .number("permType", permission.perm_type)
-            .bytes("key", &permission.key)
-            .bytes("range_end", &permission.range_end)
-            .finish()
-    });
-    JsonObject::new().header(&response.header).list("perm", perm.collect()).finish()
-}
-
-pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, hex: bool) {
-    let text = match reply {
-        Reply::Get(response) => range(response),
-        Reply::Put(response) => put(response),
-        Reply::Delete(response) => delete(response),
-        Reply::Txn(response) => txn(response),
-        Reply::Watch(response) => watch(response),
-        Reply::LeaseGrant(response) => lease_grant(response),
-        Reply::KeepAlive(response) => JsonObject::new()
-            .inline_header(&response.header)
-            .number_always("ID", response.id)
-            .number_always("TTL", response.ttl)
-            .finish(),
-        Reply::TimeToLive(response, _) => time_to_live(response),
-        Reply::Leases(response) => leases(response),
-        Reply::LeaseRevoke(_, response) => header_only(&response.header),
-        Reply::Alarm(response) => alarms(response),
-        Reply::MemberAdd(response) => JsonObject { hex, ..JsonObject::new() }
-            .header(&response.header)
-            .object("member", response.member.as_ref().map(|listed| member(listed, hex)))
-            .list("members", response.members.iter().map(|listed| member(listed, hex)).collect())
-            .finish(),
-        Reply::MemberRemove(_, response) => members(&response.header, &response.members, hex),
-        Reply::MemberUpdate(_, response) => members(&response.header, &response.members, hex),
-        Reply::MemberPromote(_, response) => members(&response.header, &response.members, hex),
-        Reply::MemberList(response) => members(&response.header, &response.members, hex),
-        Reply::Health(all) => nullable(all.iter().map(health).collect()),
-        Reply::Status(all) => {
-            nullable(all.iter().map(|(endpoint, response)| status(endpoint, response)).collect())
+        Reply::Health(_) | Reply::Status(_) | Reply::HashKv(_) => {
+            unreachable!("the replies of several endpoints are arrays")
         }
-        Reply::HashKv(all) => {
-            nullable(all.iter().map(|(endpoint, response)| hash_kv(endpoint, response)).collect())
-        }
-        Reply::MoveLeader(_, _, response) => header_only(&response.header),
+        Reply::MoveLeader(_, _, response) => header(json, response.header),
         Reply::Downgrade(_, response) => {
-            JsonObject::new().header(&response.header).string("version", &response.version).finish()
+            header(json, response.header);
+            json.string("version", &response.version);
         }
-        Reply::AuthStatus(response) => JsonObject::new()
-            .header(&response.header)
-            .bool("enabled", response.enabled)
-            .number("authRevision", response.auth_revision)
-            .finish(),
-        Reply::RoleGet(_, response) => role(response),
-        Reply::RoleList(response) => {
-            JsonObject::new().header(&response.header).strings("roles", &response.roles).finish()
+        Reply::AuthStatus(response) => {
+            header(json, response.header);
+            json.plain("enabled", response.enabled);
+            json.plain("authRevision", response.auth_revision);
         }
-        Reply::UserGet(_, response) => {
-            JsonObject::new().header(&response.header).strings("roles", &response.roles).finish()
+        Reply::RoleGet(_, response) => role(json, response),
+        Reply::RoleList(response) => names(json, response.header, "roles", &response.roles),
+        Reply::UserGet(_, response) => names(json, response.header, "roles", &response.roles),
+        Reply::UserList(response) => names(json, response.header, "users", &response.users),
+        Reply::RoleAdd(_, response) => header(json, response.header),
+        Reply::RoleDelete(_, response) => header(json, response.header),
+        Reply::RoleGrant(_, response) => header(json, response.header),
+        Reply::RoleRevoke(_, _, _, response) => header(json, response.header),
+        Reply::UserAdd(_, response) => header(json, response.header),
+        Reply::UserDelete(_, response) => header(json, response.header),
+        Reply::UserPassword(response) => header(json, response.header),
+        Reply::UserGrant(_, _, response) => header(json, response.header),
+        Reply::UserRevoke(_, _, response) => header(json, response.header),
+    }
+}
+
+fn header(json: &mut JsonObject, header: Option<pb::ResponseHeader>) {
+    json.object("header", header.as_ref(), |json, header| header_fields(json, header, false));
+}
+
+/// Adds the fields of the header to the object itself, as in replies about leases.
+fn inline_header(json: &mut JsonObject, header: Option<pb::ResponseHeader>) {
+    header_fields(json, &header.unwrap_or_default(), false);
+}
+
+fn header_fields(json: &mut JsonObject, header: &pb::ResponseHeader, hex: bool) {
+    json.id("cluster_id", header.cluster_id, hex);
+    json.id("member_id", header.member_id, hex);
+    json.plain("revision", header.revision);
+    json.plain("raft_term", header.raft_term);
+}
+
+fn key_value(json: &mut JsonObject, kv: &mvccpb::KeyValue) {
+    json.bytes("key", &kv.key);
+    json.plain("create_revision", kv.create_revision);
+    json.plain("mod_revision", kv.mod_revision);
+    json.plain("version", kv.version);
+    json.bytes("value", &kv.value);
+    json.plain("lease", kv.lease);
+}
+
+fn range(json: &mut JsonObject, response: &pb::RangeResponse) {
+    header(json, response.header);
+    json.objects("kvs", &response.kvs, key_value);
+    json.plain("more", response.more);
+    json.plain("count", response.count);
+}
+
+fn put(json: &mut JsonObject, response: &pb::PutResponse) {
+    header(json, response.header);
+    json.object("prev_kv", response.prev_kv.as_ref(), key_value);
+}
+
+fn delete(json: &mut JsonObject, response: &pb::DeleteRangeResponse) {
+    header(json, response.header);
+    json.plain("deleted", response.deleted);
+    json.objects("prev_kvs", &response.prev_kvs, key_value);
+}
+
+fn txn(json: &mut JsonObject, response: &pb::TxnResponse) {
+    header(json, response.header);
+    json.plain("succeeded", response.succeeded);
+    json.objects("responses", &response.responses, |json, op| match &op.response {
+        Some(response) => json.object("Response", Some(response), operation),
+        None => json.plain_always("Response", "null"),
+    });
+}
+
+fn operation(json: &mut JsonObject, response: &Response) {
+    match response {
+        Response::ResponseRange(inner) => json.object("response_range", Some(inner), range),
+        Response::ResponsePut(inner) => json.object("response_put", Some(inner), put),
+        Response::ResponseDeleteRange(inner) => {
+            json.object("response_delete_range", Some(inner), delete);
         }
-        Reply::UserList(response) => {
-            JsonObject::new().header(&response.header).strings("users", &response.users).finish()
-        }
-        Reply::RoleAdd(_, response) => header_only(&response.header),
-        Reply::RoleDelete(_, response) => header_only(&response.header),
-        Reply::RoleGrant(_, response) => header_only(&response.header),
-        Reply::RoleRevoke(_, _, _, response) => header_only(&response.header),
-        Reply::UserAdd(_, response) => header_only(&response.header),
-        Reply::UserDelete(_, response) => header_only(&response.header),
-        Reply::UserPassword(response) => header_only(&response.header),
-        Reply::UserGrant(_, _, response) => header_only(&response.header),
-        Reply::UserRevoke(_, _, response) => header_only(&response.header),
-    };
-    out.extend_from_slice(text.as_bytes());
-    out.push(b'\n');
+        Response::ResponseTxn(inner) => json.object("response_txn", Some(inner), txn),
+    }
+}
+
+fn watch(json: &mut JsonObject, response: &pb::WatchResponse) {
+    object(json.field("Header"), |json| inline_header(json, response.header));
+    json.objects_always("Events", &response.events, |json, event| {
+        json.plain("type", event.r#type);
+        json.object("kv", event.kv.as_ref(), key_value);
+        json.object("prev_kv", event.prev_kv.as_ref(), key_value);
+    });
+    json.plain_always("CompactRevision", response.compact_revision);
+    json.plain_always("Canceled", response.canceled);
+    json.plain_always("Created", response.created);
+    json.string_always("CancelReason", &response.cancel_reason);
+}
+
+fn members(
+    json: &mut JsonObject,
+    header: Option<pb::ResponseHeader>,
+    added: Option<&pb::Member>,
+    all: &[pb::Member],
+    hex: bool,
+) {
+    json.object("header", header.as_ref(), |json, header| header_fields(json, header, hex));
+    json.object("member", added, |json, added| member(json, added, hex));
+    json.objects("members", all, |json, listed| member(json, listed, hex));
+}
+
+fn member(json: &mut JsonObject, member: &pb::Member, hex: bool) {
+    json.id("ID", member.id, hex);
+    json.string("name", &member.name);
+    json.strings("peerURLs", &member.peer_ur_ls);
+    json.strings("clientURLs", &member.client_ur_ls);
+    json.plain("isLearner", member.is_learner);
+}
+
+fn health(json: &mut JsonObject, health: &Health) {
+    json.string_always("endpoint", &health.endpoint);
+    json.plain_always("health", health.healthy);
+    json.string_always("took", &go::format_duration(health.took));
+    json.string("error", &health.error);
+}
+
+fn status(json: &mut JsonObject, (endpoint, status): &(String, pb::StatusResponse)) {
+    json.string_always("Endpoint", endpoint);
+    object(json.field("Status"), |json| {
+        header(json, status.header);
+        json.string("version", &status.version);
+        json.plain("dbSize", status.db_size);
+        json.plain("leader", status.leader);
+        json.plain("raftIndex", status.raft_index);
+        json.plain("raftTerm", status.raft_term);
+        json.plain("raftAppliedIndex", status.raft_applied_index);
+        json.strings("errors", &status.errors);
+        json.plain("dbSizeInUse", status.db_size_in_use);
+        json.plain("isLearner", status.is_learner);
+        json.string("storageVersion", &status.storage_version);
+        json.plain("dbSizeQuota", status.db_size_quota);
+        json.object("downgradeInfo", status.downgrade_info.as_ref(), |json, info| {
+            json.plain("enabled", info.enabled);
+            json.string("targetVersion", &info.target_version);
+        });
+    });
+}
+
+fn hash_kv(json: &mut JsonObject, (endpoint, response): &(String, pb::HashKvResponse)) {
+    json.string_always("Endpoint", endpoint);
+    object(json.field("HashKV"), |json| {
+        header(json, response.header);
+        json.plain("hash", response.hash);
+        json.plain("compact_revision", response.compact_revision);
+        json.plain("hash_revision", response.hash_revision);
+    });
+}
+
+fn lease(json: &mut JsonObject, header: Option<pb::ResponseHeader>, id: i64, ttl: i64) {
+    inline_header(json, header);
+    json.plain_always("ID", id);
+    json.plain_always("TTL", ttl);
+}
+
+fn time_to_live(json: &mut JsonObject, response: &pb::LeaseTimeToLiveResponse) {
+    inline_header(json, response.header);
+    json.plain_always("id", response.id);
+    json.plain_always("ttl", response.ttl);
+    json.plain_always("granted-ttl", response.granted_ttl);
+    nullable(json.field("keys"), &response.keys, |out, key| base64_string(out, key));
+}
+
+fn leases(json: &mut JsonObject, response: &pb::LeaseLeasesResponse) {
+    inline_header(json, response.header);
+    json.objects_always("leases", &response.leases, |json, lease| {
+        json.plain_always("id", lease.id)
+    });
+}
+
+fn alarms(json: &mut JsonObject, response: &pb::AlarmResponse) {
+    header(json, response.header);
+    json.objects("alarms", &response.alarms, |json, alarm| {
+        json.plain("memberID", alarm.member_id);
+        json.plain("alarm", alarm.alarm);
+    });
+}
+
+fn role(json: &mut JsonObject, response: &pb::AuthRoleGetResponse) {
+    header(json, response.header);
+    json.objects("perm", &response.perm, |json, permission| {
+        json.plain("permType", permission.perm_type);
+        json.bytes("key", &permission.key);
+        json.bytes("range_end", &permission.range_end);
+    });
+}
+
+fn names(json: &mut JsonObject, head: Option<pb::ResponseHeader>, field: &str, names: &[String]) {
+    header(json, head);
+    json.strings(field, names);
 }

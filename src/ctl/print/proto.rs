@@ -2,9 +2,10 @@
 
 use prost::Message as _;
 
+use super::output::Output;
 use super::{Reply, Unsupported};
 
-pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>) -> Result<(), Unsupported> {
+pub(super) fn render(out: &mut Output<'_>, reply: &Reply<'_>) -> Result<(), Unsupported> {
     let bytes = match reply {
         Reply::Get(response) => response.encode_to_vec(),
         Reply::Put(response) => response.encode_to_vec(),
@@ -43,6 +44,6 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>) -> Result<(), Unsuppo
             return Err(Unsupported);
         }
     };
-    out.extend_from_slice(&bytes);
+    out.write(&bytes);
     Ok(())
 }

@@ -5,9 +5,10 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::{authpb, mvccpb};
 use pb::response_op::Response;
 
+use super::output::Output;
 use super::{Health, Printer, Reply, hash_rows, is_put, member_rows, prefix_end, status_rows};
 
-pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, printer: &Printer) {
+pub(super) fn render(out: &mut Output<'_>, reply: &Reply<'_>, printer: &Printer) {
     let mut line = |text: String| write_line(out, &text);
     match reply {
         Reply::Get(response) => {
@@ -80,15 +81,15 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, printer: &Printer) {
     }
 }
 
-fn write_line(out: &mut Vec<u8>, text: &str) {
-    out.extend_from_slice(text.as_bytes());
-    out.push(b'\n');
+fn write_line(out: &mut Output<'_>, text: &str) {
+    out.write(text.as_bytes());
+    out.write(b"\n");
 }
 
-fn write_txn(out: &mut Vec<u8>, response: &pb::TxnResponse, printer: &Printer) {
+fn write_txn(out: &mut Output<'_>, response: &pb::TxnResponse, printer: &Printer) {
     write_line(out, if response.succeeded { "SUCCESS" } else { "FAILURE" });
     for op in &response.responses {
-        out.push(b'\n');
+        out.write(b"\n");
         match &op.response {
             Some(Response::ResponseRange(response)) => render(out, &Reply::Get(response), printer),
             Some(Response::ResponsePut(response)) => render(out, &Reply::Put(response), printer),
@@ -100,7 +101,7 @@ fn write_txn(out: &mut Vec<u8>, response: &pb::TxnResponse, printer: &Printer) {
     }
 }
 
-fn write_watch(out: &mut Vec<u8>, response: &pb::WatchResponse, printer: &Printer) {
+fn write_watch(out: &mut Output<'_>, response: &pb::WatchResponse, printer: &Printer) {
     if response.events.is_empty() && !response.canceled && !response.created {
         write_line(
             out,
@@ -108,15 +109,19 @@ fn write_watch(out: &mut Vec<u8>, response: &pb::WatchResponse, printer: &Printe
         );
     }
     for event in &response.events {
-        out.extend_from_slice(if is_put(event) { b"PUT\n" } else { b"DELETE\n" });
+        out.write(if is_put(event) { b"PUT\n" } else { b"DELETE\n" });
         if let Some(kv) = &event.prev_kv {
             write_key_value(out, kv, printer);
         }
-        write_key_value(out, &event.kv.clone().unwrap_or_default(), printer);
+        write_key_value(out, event.kv.as_ref().unwrap_or(&mvccpb::KeyValue::default()), printer);
     }
 }
 
-fn write_time_to_live(out: &mut Vec<u8>, response: &pb::LeaseTimeToLiveResponse, with_keys: bool) {
+fn write_time_to_live(
+    out: &mut Output<'_>,
+    response: &pb::LeaseTimeToLiveResponse,
+    with_keys: bool,
+) {
     if response.granted_ttl == 0 && response.ttl == -1 {
         return write_line(out, &format!("lease {:016x} already expired", response.id));
     }
@@ -125,13 +130,13 @@ fn write_time_to_live(out: &mut Vec<u8>, response: &pb::LeaseTimeToLiveResponse,
         "lease {:016x} granted with TTL({}s), remaining({}s)",
         response.id, response.granted_ttl, response.ttl
     );
-    out.extend_from_slice(text.as_bytes());
+    out.write(text.as_bytes());
     if with_keys {
-        out.extend_from_slice(b", attached keys([");
-        out.extend_from_slice(&response.keys.join(&b' '));
-        out.extend_from_slice(b"])");
+        out.write(b", attached keys([");
+        out.write(&response.keys.join(&b' '));
+        out.write(b"])");
     }
-    out.push(b'\n');
+    out.write(b"\n");
 }
 
 fn alarm_text(alarm: &pb::AlarmMember) -> String {
@@ -169,36 +174,37 @@ pub(super) fn alarm_name(alarm: i32) -> String {
         .map_or_else(|_| alarm.to_string(), |alarm| alarm.as_str_name().to_owned())
 }
 
-fn member_line(out: &mut Vec<u8>, id: u64, what: &str, header: Option<pb::ResponseHeader>) {
+fn member_line(out: &mut Output<'_>, id: u64, what: &str, header: Option<pb::ResponseHeader>) {
     let cluster = header.unwrap_or_default().cluster_id;
-    out.extend_from_slice(format!("Member {id:>16x} {what} cluster {cluster:>16x}\n").as_bytes());
+    out.write(format!("Member {id:>16x} {what} cluster {cluster:>16x}\n").as_bytes());
 }
 
-fn write_key_value(out: &mut Vec<u8>, kv: &mvccpb::KeyValue, printer: &Printer) {
+fn write_key_value(out: &mut Output<'_>, kv: &mvccpb::KeyValue, printer: &Printer) {
     if !printer.values_only {
         bytes_line(out, &kv.key, printer.hex);
     }
     bytes_line(out, &kv.value, printer.hex);
 }
 
-fn bytes_line(out: &mut Vec<u8>, bytes: &[u8], hex: bool) {
+fn bytes_line(out: &mut Output<'_>, bytes: &[u8], hex: bool) {
     if hex {
         for byte in bytes {
-            out.extend_from_slice(format!("\\x{byte:02x}").as_bytes());
+            let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+            out.write(&[b'\\', b'x', digit(byte >> 4), digit(byte & 0xf)]);
         }
     } else {
-        out.extend_from_slice(bytes);
+        out.write(bytes);
     }
-    out.push(b'\n');
+    out.write(b"\n");
 }
 
-fn role_text(out: &mut Vec<u8>, role: &str, permissions: &[authpb::Permission]) {
+fn role_text(out: &mut Output<'_>, role: &str, permissions: &[authpb::Permission]) {
     use authpb::permission::Type::{Read, Readwrite, Write};
     let mut section = |title: &str, kinds: [authpb::permission::Type; 2]| {
-        out.extend_from_slice(title.as_bytes());
-        out.push(b'\n');
+        out.write(title.as_bytes());
+        out.write(b"\n");
         if role == "root" && permissions.is_empty() {
-            out.extend_from_slice(b"\t[, <open ended>\n");
+            out.write(b"\t[, <open ended>\n");
         }
         for permission in permissions
             .iter()
@@ -218,7 +224,7 @@ fn role_text(out: &mut Vec<u8>, role: &str, permissions: &[authpb::Permission]) 
                     format!("\t[{key}, {}){prefix}\n", String::from_utf8_lossy(end))
                 }
             };
-            out.extend_from_slice(text.as_bytes());
+            out.write(text.as_bytes());
         }
     };
 

@@ -3,9 +3,10 @@
 use norn_command::table;
 use norn_go as go;
 
+use super::output::Output;
 use super::{Reply, Unsupported, hash_rows, member_rows, status_rows};
 
-pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>) -> Result<(), Unsupported> {
+pub(super) fn render(out: &mut Output<'_>, reply: &Reply<'_>) -> Result<(), Unsupported> {
     let (head, rows): (&[&str], _) = match reply {
         Reply::MemberList(response) => (
             &["ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"],
@@ -48,6 +49,6 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>) -> Result<(), Unsuppo
         Reply::HashKv(all) => (&["ENDPOINT", "HASH", "HASH REVISION"], hash_rows(all)),
         _ => return Err(Unsupported),
     };
-    out.extend_from_slice(table::render(head, &rows).as_bytes());
+    out.write(table::render(head, &rows).as_bytes());
     Ok(())
 }

@@ -6,7 +6,17 @@ use norn_proto::authpb;
 use super::*;
 
 fn render(format: &str, hex: bool, reply: &Reply<'_>) -> String {
-    String::from_utf8(Printer::new(format, hex).unwrap().render(reply).unwrap()).unwrap()
+    try_render(format, hex, reply).unwrap()
+}
+
+fn try_render(format: &str, hex: bool, reply: &Reply<'_>) -> Result<String, Unsupported> {
+    let mut text = Vec::new();
+
+    let mut out = Output::new(&mut text);
+    Printer::new(format, hex).unwrap().render(&mut out, reply)?;
+    out.finish().unwrap();
+
+    Ok(String::from_utf8(text).unwrap())
 }
 
 fn header(revision: i64) -> Option<pb::ResponseHeader> {
@@ -66,7 +76,7 @@ fn get_output_matches_etcdctl() {
             .starts_with("\"ClusterID\" : 48276a8f75b6a87\n\"MemberID\" : 2e1259d415f2a040\n")
     );
     assert!(render("fields", true, &r).contains("\"Lease\" : 0000000000000000\n"));
-    assert_eq!(Printer::new("table", false).unwrap().render(&r), Err(Unsupported));
+    assert_eq!(try_render("table", false, &r), Err(Unsupported));
 }
 
 #[test]
