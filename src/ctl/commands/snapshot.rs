@@ -2,7 +2,7 @@
 //! renamed.
 
 use std::fs::File;
-use std::io::{Read as _, Seek as _, Write as _};
+use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::connect::CallFailure;
 use crate::context::Context;
 use crate::progress::Progress;
 
-const HASH_BYTES: u64 = 32;
+const HASH_BYTES: usize = 32;
 /// Bytes after which the file is synced. It is often on a member's disk, whose write-ahead log
 /// would stall behind a single sync of gigabytes.
 const SYNC_BYTES: u64 = 8 << 20;
@@ -51,11 +51,12 @@ pub(crate) async fn save(context: &Context) -> CommandResult {
     } else {
         Duration::from_secs(u64::from(u32::MAX))
     };
-    let version = tokio::time::timeout(timeout, receive(context, file))
+    let mut verifier = Verifier::new();
+    let version = tokio::time::timeout(timeout, receive(context, file, &mut verifier))
         .await
         .map_err(|_| interrupted("context deadline exceeded"))??;
 
-    let size = verify(file).map_err(interrupted)?;
+    let size = verifier.finish().map_err(interrupted)?;
     file.sync_all().map_err(interrupted)?;
     entries::rename(partial.path(), Path::new(path))
         .map_err(|error| interrupted(format!("could not rename {part} to {path} ({error})")))?;
@@ -79,7 +80,11 @@ pub(crate) async fn save(context: &Context) -> CommandResult {
 }
 
 /// Writes the stream to the file. Returns the server's version.
-async fn receive(context: &Context, mut file: &File) -> CommandResult<String> {
+async fn receive(
+    context: &Context,
+    mut file: &File,
+    verifier: &mut Verifier,
+) -> CommandResult<String> {
     let client = context.client().await.map_err(|error| interrupted(error.message))?;
     let stream_error = |error| interrupted(CallFailure::from(error));
     let mut snapshot = client.snapshot().await.map_err(stream_error)?;
@@ -90,6 +95,8 @@ async fn receive(context: &Context, mut file: &File) -> CommandResult<String> {
     let mut received = 0;
     while let Some(chunk) = snapshot.next().await.map_err(stream_error)? {
         file.write_all(&chunk).map_err(interrupted)?;
+        verifier.update(&chunk);
+
         let before = received;
         received += chunk.len() as u64;
         if before / SYNC_BYTES < received / SYNC_BYTES {
@@ -107,57 +114,68 @@ enum VerifyError {
     NoChecksum { size: u64 },
     #[error("snapshot is damaged: its SHA-256 does not match")]
     WrongChecksum,
-    #[error(transparent)]
-    Read(#[from] std::io::Error),
 }
 
-/// Checks the file: a database in blocks of 512 bytes, followed by its SHA-256. Returns the size of
-/// the file.
-fn verify(mut file: &File) -> Result<u64, VerifyError> {
-    let size = file.metadata()?.len();
-    if size % 512 != HASH_BYTES {
-        return Err(VerifyError::NoChecksum { size });
+/// Checks a snapshot while it arrives: a database in blocks of 512 bytes, followed by its SHA-256.
+struct Verifier {
+    hash: digest::Context,
+    /// The last bytes, which are not hashed because they may be the checksum.
+    tail: Vec<u8>,
+    size: u64,
+}
+
+impl Verifier {
+    fn new() -> Verifier {
+        Verifier { hash: digest::Context::new(&SHA256), tail: Vec::new(), size: 0 }
     }
 
-    file.rewind()?;
-    let mut left = size - HASH_BYTES;
-    let mut hash = digest::Context::new(&SHA256);
-    let mut buffer = vec![0; 1 << 20];
-    while left > 0 {
-        let take = left.min(buffer.len() as u64) as usize;
-        file.read_exact(&mut buffer[..take])?;
-        hash.update(&buffer[..take]);
-        left -= take as u64;
+    fn update(&mut self, chunk: &[u8]) {
+        self.size += chunk.len() as u64;
+
+        let (body, end) = chunk.split_at(chunk.len().saturating_sub(HASH_BYTES));
+        self.tail.extend_from_slice(end);
+
+        // If the chunk has a body, its end displaces the whole old tail.
+        let displaced = self.tail.len().saturating_sub(HASH_BYTES);
+        self.hash.update(self.tail.drain(..displaced).as_slice());
+        self.hash.update(body);
     }
 
-    let mut expected = [0; HASH_BYTES as usize];
-    file.read_exact(&mut expected)?;
-    if hash.finish().as_ref() != expected {
-        return Err(VerifyError::WrongChecksum);
+    /// Returns the size of the snapshot.
+    fn finish(self) -> Result<u64, VerifyError> {
+        if self.size % 512 != HASH_BYTES as u64 {
+            return Err(VerifyError::NoChecksum { size: self.size });
+        }
+        if self.hash.finish().as_ref() != self.tail {
+            return Err(VerifyError::WrongChecksum);
+        }
+        Ok(self.size)
     }
-    Ok(size)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn verify(snapshot: &[u8], chunk_bytes: usize) -> Result<u64, VerifyError> {
+        let mut verifier = Verifier::new();
+        snapshot.chunks(chunk_bytes).for_each(|chunk| verifier.update(chunk));
+        verifier.finish()
+    }
+
     #[test]
-    fn verify_detects_corruption_and_missing_checksum() {
-        let temporary = Temporary::file_beside(&std::env::temp_dir().join("snapshot")).unwrap();
-        let mut file = temporary.as_file();
-        let mut bytes = vec![7u8; 1024];
-        let hash = digest::digest(&SHA256, &bytes);
-        bytes.extend_from_slice(hash.as_ref());
-        file.write_all(&bytes).unwrap();
-        assert_eq!(verify(file).unwrap(), 1056);
-        file.seek(std::io::SeekFrom::Start(100)).unwrap();
-        file.write_all(b"x").unwrap();
-        assert!(verify(file).is_err());
-        file.set_len(1024).unwrap();
-        assert_eq!(
-            verify(file).unwrap_err().to_string(),
-            "sha256 checksum not found [bytes: 1024]"
-        );
+    fn corruption_and_a_missing_checksum_are_detected_in_chunks_of_any_size() {
+        let database: Vec<u8> = (0..1024).map(|index| (index % 251) as u8).collect();
+        let intact = [&database, digest::digest(&SHA256, &database).as_ref()].concat();
+        let mut damaged = intact.clone();
+        damaged[100] ^= 1;
+
+        for chunk_bytes in 1..=intact.len() {
+            assert_eq!(verify(&intact, chunk_bytes).unwrap(), 1056);
+            assert!(matches!(verify(&damaged, chunk_bytes), Err(VerifyError::WrongChecksum)));
+        }
+
+        let error = verify(&database, 100).unwrap_err();
+        assert_eq!(error.to_string(), "sha256 checksum not found [bytes: 1024]");
     }
 }
