@@ -12,10 +12,12 @@ use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::connect::CallFailure;
 use crate::context::Context;
+use crate::encoding::base64_engine;
 
 /// Each key has its own transaction, which no limit on operations rejects. This many are in flight,
 /// so that they share an fsync and still leave the cluster to its other clients.
@@ -27,8 +29,6 @@ const TOO_LARGE: [&str; 2] = ["request is too large", "larger than max"];
 enum InputError {
     #[error(transparent)]
     Read(#[from] std::io::Error),
-    #[error(transparent)]
-    Encoding(#[from] norn_go::text::DecodeError),
     #[error("{0}: expected the output of `get --write-out=json`")]
     Syntax(#[from] serde_json::Error),
     #[error("it has no \"kvs\": expected the output of a `get --write-out=json` that found keys")]
@@ -109,26 +109,49 @@ fn read(path: &str) -> Result<Vec<pb::PutRequest>, InputError> {
 }
 
 fn parse(file: &[u8]) -> Result<Vec<pb::PutRequest>, InputError> {
-    let text = norn_go::text::decode(file)?;
-    let response: Value = serde_json::from_str(&text)?;
-    if response["more"] == true {
+    let response: SavedResponse = serde_json::from_str(&norn_go::text::decode_lossy(file))?;
+    if response.more {
         return Err(InputError::Truncated);
     }
 
-    let kvs = response["kvs"].as_array().ok_or(InputError::NoKeys)?;
-    let bytes = |value: &Value| {
-        base64::prelude::BASE64_STANDARD.decode(value.as_str()?).ok().map(Bytes::from)
+    let entries = response.kvs.ok_or(InputError::NoKeys)?;
+    let put = |(index, Entry(put)): (usize, Entry)| {
+        put.map_err(|field| InputError::Field { index, field })
     };
+    entries.into_iter().enumerate().map(put).collect()
+}
+
+/// The output of `get --write-out=json`.
+#[derive(Default, Deserialize)]
+#[serde(default, expecting = "an object")]
+struct SavedResponse {
+    kvs: Option<Vec<Entry>>,
+    more: bool,
+}
+
+/// An entry of `kvs` as a put, or the name of its invalid field. Each entry is decoded as soon as
+/// it is parsed, so that the base64 of all values is not in memory a second time.
+#[derive(Deserialize)]
+#[serde(from = "Value")]
+struct Entry(Result<pb::PutRequest, FieldName>);
+
+type FieldName = &'static str;
+
+impl From<Value> for Entry {
+    fn from(kv: Value) -> Entry {
+        Entry(decode_put(&kv))
+    }
+}
+
+fn decode_put(kv: &Value) -> Result<pb::PutRequest, FieldName> {
+    let bytes = |value: &Value| base64_engine().decode(value.as_str()?).ok().map(Bytes::from);
     // The JSON gateway writes a 64-bit number as a string.
     let integer = |value: &Value| value.as_i64().or_else(|| value.as_str()?.parse().ok());
-    let put = |(index, kv): (usize, &Value)| {
-        let invalid = |field| InputError::Field { index, field };
-        let key = bytes(&kv["key"]).filter(|key| !key.is_empty()).ok_or(invalid("key"))?;
-        let value = kv.get("value").map_or(Some(Bytes::new()), bytes).ok_or(invalid("value"))?;
-        let lease = kv.get("lease").map_or(Some(0), integer).ok_or(invalid("lease"))?;
-        Ok(pb::PutRequest { key, value, lease, ..Default::default() })
-    };
-    kvs.iter().enumerate().map(put).collect()
+
+    let key = bytes(&kv["key"]).filter(|key| !key.is_empty()).ok_or("key")?;
+    let value = kv.get("value").map_or(Some(Bytes::new()), bytes).ok_or("value")?;
+    let lease = kv.get("lease").map_or(Some(0), integer).ok_or("lease")?;
+    Ok(pb::PutRequest { key, value, lease, ..Default::default() })
 }
 
 async fn create(client: &Client, put: pb::PutRequest) -> Result<Outcome, CallFailure> {
