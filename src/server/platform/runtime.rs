@@ -22,5 +22,12 @@ pub mod simulated;
 #[cfg(madsim)]
 pub use simulated::*;
 
+#[cfg(all(target_os = "linux", not(madsim)))]
+mod splice;
+#[cfg(all(target_os = "linux", not(madsim)))]
+pub(crate) use splice::copy_bidirectional;
+#[cfg(any(not(target_os = "linux"), madsim))]
+pub(crate) use tokio::io::copy_bidirectional;
+
 // These parts need no runtime, so they are the same in both builds.
 pub use tokio::{io, sync};
