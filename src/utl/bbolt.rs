@@ -5,6 +5,7 @@ use std::fs::{File, OpenOptions};
 use std::ops::ControlFlow;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use norn_mvcc::Revision;
@@ -21,6 +22,8 @@ pub(crate) const CHECKSUM_BYTES: u64 = 32;
 /// Number of bytes that are written at a time.
 const WRITE_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 1 << 20;
+/// The most bytes that are read for a page. A value that is kept holds them all in memory.
+const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// Page size of a new database: bbolt's on nearly every machine.
 const PAGE_BYTES: u32 = 4096;
@@ -58,6 +61,14 @@ fn format_bytes(bytes: &[u8]) -> String {
 pub struct DatabaseFile {
     file: File,
     length: u64,
+    last_read: Mutex<ReadBytes>,
+}
+
+/// Bytes of a file, and their position in it.
+#[derive(Default)]
+struct ReadBytes {
+    offset: u64,
+    bytes: Bytes,
 }
 
 impl PageSource for DatabaseFile {
@@ -65,13 +76,27 @@ impl PageSource for DatabaseFile {
         Ok(self.length)
     }
 
+    /// Reads ahead while the pages follow each other, because a system call for each page would
+    /// cost more than parsing it.
     fn read_at(&self, offset: u64, len: usize) -> Result<Bytes, BoltError> {
         let available = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut buffer = vec![0; len.min(available)];
+        let len = len.min(available);
+
+        let mut last = self.last_read.lock().expect("no reader panics");
+        let start = offset.checked_sub(last.offset).and_then(|start| usize::try_from(start).ok());
+        let start = start.filter(|start| *start <= last.bytes.len());
+        if let Some(start) = start.filter(|start| len <= last.bytes.len() - start) {
+            return Ok(last.bytes.slice(start..start + len));
+        }
+
+        let ahead = if start.is_some() { READ_AHEAD_BYTES.min(2 * last.bytes.len()) } else { 0 };
+        let mut buffer = vec![0; len.max(ahead).min(available)];
         self.file
             .read_exact_at(&mut buffer, offset)
             .map_err(|error| BoltError::Sink(error.to_string()))?;
-        Ok(Bytes::from(buffer))
+
+        *last = ReadBytes { offset, bytes: buffer.into() };
+        Ok(last.bytes.slice(..len))
     }
 }
 
@@ -104,7 +129,8 @@ impl Database {
         }
 
         let named = |source| DatabaseError::Format { path: path.to_owned(), source };
-        let reader = BoltReader::open(DatabaseFile { file, length }).map_err(named)?;
+        let reader = BoltReader::open(DatabaseFile { file, length, last_read: Mutex::default() })
+            .map_err(named)?;
         reader.check_etcd_buckets().map_err(named)?;
 
         Ok(Database { reader, checksum, bytes: length })

@@ -1,6 +1,7 @@
 //! Where a copy of the data ends, and what the members without a copy may have had beyond that.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use norn_membership::{Epoch, Lineage, Position};
@@ -51,6 +52,10 @@ impl Candidate {
     pub(crate) fn from_snapshot(path: &Path) -> Result<Candidate, RecoveryError> {
         let database = Database::open_verified(path)?;
         let named = |source| RecoveryError::UnreadableSnapshot { path: path.to_owned(), source };
+
+        // A copy with a damaged page must not be chosen.
+        database.scan_revisions(0, &mut |_, _, _| ControlFlow::Continue(())).map_err(named)?;
+
         Ok(Candidate {
             path: path.to_owned(),
             member: None,

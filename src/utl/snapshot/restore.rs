@@ -171,18 +171,29 @@ fn conf_state_json(members: &Members) -> String {
     format!("{{{}{}\"auto_leave\":false}}", list("voters", false), list("learners", true))
 }
 
-/// The newest revision of the keys.
+/// The newest revision of the keys, by a binary search.
 ///
 /// # Errors
-/// The database is damaged.
+/// A page that the search reads is damaged.
 pub fn last_revision(database: &Database) -> Result<i64, BoltError> {
-    let Some(bucket) = database.reader.bucket(b"key")? else { return Ok(1) };
-    let mut last = 1;
-    database.reader.scan(&bucket, &[], &mut |key, _| {
-        last = Revision::from_bytes(key).map_or(last, |(revision, _)| revision.main);
-        ControlFlow::Continue(())
-    })?;
-    Ok(last)
+    let mut newest_found = 1;
+    let mut upper_bound = i64::MAX;
+
+    while newest_found < upper_bound {
+        let middle = upper_bound - (upper_bound - newest_found) / 2;
+
+        let mut found = None;
+        database.scan_revisions(middle, &mut |revision, _, _| {
+            found = Some(revision.main);
+            ControlFlow::Break(())
+        })?;
+
+        match found {
+            Some(revision) if revision >= middle => newest_found = revision,
+            _ => upper_bound = middle - 1,
+        }
+    }
+    Ok(newest_found)
 }
 
 /// Opens a snapshot to restore it.
@@ -201,4 +212,31 @@ pub(crate) fn open_snapshot(
         log::line("warn", text, &[("path", &path.display().to_string())]);
     }
     Ok(database)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_revision_is_found_among_any_revisions() {
+        let dense: Vec<i64> = (2..2_000).collect();
+
+        for revisions in [&[][..], &[2], &[5, 1 << 40], &[7, i64::MAX], &dense] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("db");
+            crate::bbolt::create(&path, |writer| {
+                writer.bucket(b"key")?;
+                for main in revisions {
+                    let (key, len) = Revision::new(*main, 3).to_bytes(main % 2 == 0);
+                    writer.put(&key[..len], b"record")?;
+                }
+                writer.bucket(b"meta")
+            })
+            .unwrap();
+
+            let found = last_revision(&Database::from_file(&path).unwrap()).unwrap();
+            assert_eq!(found, revisions.last().copied().unwrap_or(1));
+        }
+    }
 }

@@ -1,9 +1,8 @@
 //! `snapshot status`: a snapshot's statistics, and a hash that distinguishes snapshots.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
 use norn_mvcc::{KeyValue, Revision};
 use norn_storage::bbolt::BoltError;
 
@@ -38,7 +37,7 @@ pub fn status(database: &Database) -> Result<SnapshotStatus, StatusError> {
 fn read(database: &Database) -> Result<SnapshotStatus, BoltError> {
     let mut status =
         SnapshotStatus { bytes: database.reader.used_bytes(), ..SnapshotStatus::default() };
-    let mut keys = BTreeSet::new();
+    let mut keys = HashSet::<Box<[u8]>>::new();
     for (name, bucket) in database.reader.buckets()? {
         status.hash = crc32c::crc32c_append(status.hash, &name);
         let is_keys = name == "key";
@@ -47,11 +46,11 @@ fn read(database: &Database) -> Result<SnapshotStatus, BoltError> {
             status.hash = crc32c::crc32c_append(status.hash, value);
             if is_keys && let Some((revision, tombstone)) = Revision::from_bytes(key) {
                 status.revision = revision.main;
-                if let Ok(kv) = KeyValue::decode(value) {
+                if let Ok(key) = KeyValue::decode_key(value) {
                     if tombstone {
-                        keys.remove(&kv.key);
+                        keys.remove(&key[..]);
                     } else {
-                        keys.insert(Bytes::copy_from_slice(&kv.key));
+                        keys.insert(key[..].into());
                     }
                 }
             }
