@@ -231,7 +231,7 @@ fn time_to_live(json: &mut JsonObject, response: &pb::LeaseTimeToLiveResponse) {
 fn leases(json: &mut JsonObject, response: &pb::LeaseLeasesResponse) {
     inline_header(json, response.header);
     json.objects_always("leases", &response.leases, |json, lease| {
-        json.plain_always("id", lease.id)
+        json.plain_always("id", lease.id);
     });
 }
 
