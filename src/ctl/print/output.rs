@@ -11,8 +11,8 @@ use crate::encoding::base64_engine;
 /// The size of a pipe's buffer on Linux.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Printers need not handle errors: [`Output::finish`] returns the first one, and nothing is written
-/// after it.
+/// Printers need not handle errors: [`Output::finish`] returns the first one, and nothing is
+/// written after it.
 pub(super) struct Output<'a> {
     writer: &'a mut dyn Write,
     buffer: Vec<u8>,
