@@ -123,8 +123,10 @@ impl BackgroundTasks {
         if !is_short {
             state.backend.log.lift_gc_limit();
         }
+
         log.wal.stagger(voter_rank(&log.raft));
-        let wants_spare = !log.work.is_preparing_spare && !is_short;
+        // A tool appends too little to need another segment.
+        let wants_spare = !log.work.is_preparing_spare && !is_short && !turn.config.is_offline();
         if wants_spare && log.wal.prepare(log.work.next_bulk.ops()) {
             log.work.is_preparing_spare = true;
             log.work.next_bulk.end_part(BulkPart::Prepared);
