@@ -315,6 +315,11 @@ impl MemberConfig {
         memory_budget::bytes(self.memory_budget)
     }
 
+    /// The budget for the present memory limit, if `--memory-budget` is not set.
+    pub(crate) fn default_memory_budget_bytes() -> usize {
+        memory_budget::bytes(None)
+    }
+
     fn add_warnings(&mut self, values: &FlagValues) {
         let mut warn = |text: &str| self.warnings.push(text.to_owned());
         if self.name == "default" {

@@ -120,7 +120,7 @@ impl Account {
     pub(crate) fn admits_watcher(&self) -> bool {
         let held = self.held.of(Use::Watchers);
         let used = self.budget.used.of(Use::Watchers);
-        let admits = held < SHARE_MIN.production() || held + 2 * used < self.budget.limit;
+        let admits = held < SHARE_MIN.production() || held + 2 * used < self.budget.limit();
         if !admits {
             self.report(Action::Reject, Use::Watchers);
         }
@@ -172,8 +172,9 @@ impl Account {
 
         let may_take = || {
             let needed = 2 * (self.held.of(Use::Streaming) + bytes);
-            let has_enough_free = budget.free() > needed.min(budget.limit / 2);
-            let fits_reserve = budget.used.of(Use::Streaming) < budget.limit / RESERVE_DIVISOR * 2;
+            let has_enough_free = budget.free() > needed.min(budget.limit() / 2);
+            let fits_reserve =
+                budget.used.of(Use::Streaming) < budget.limit() / RESERVE_DIVISOR * 2;
             has_enough_free || fits_reserve
         };
         if !may_take() {
@@ -190,6 +191,14 @@ impl Account {
         let mut charge = Charge { account: Arc::clone(self), what, bytes: 0 };
         charge.resize(bytes);
         charge
+    }
+
+    /// Charges memory that a response can do without, if half of the budget stays free. The calls
+    /// that cannot do without memory therefore never wait for it.
+    pub(crate) fn charge_if_spare(self: &Arc<Account>, bytes: usize) -> Option<Charge> {
+        let is_spare = self.fits(bytes) && self.budget.free() > self.budget.limit() / 2 + bytes;
+
+        is_spare.then(|| self.charge(Use::Responses, bytes))
     }
 
     /// Charges a buffer until its last slice is dropped.
@@ -214,7 +223,7 @@ impl Turn<'_> {
         let may_take = || {
             let total = account.held.of(what).saturating_add(bytes);
             total <= budget.share().min(budget.free() / 2)
-                || (is_light() && budget.used.of(what) < budget.limit / RESERVE_DIVISOR)
+                || (is_light() && budget.used.of(what) < budget.limit() / RESERVE_DIVISOR)
         };
 
         if budget.queued.of(what) == 0 && may_take() {

@@ -12,6 +12,7 @@ use norn_knobs::Knob;
 use crate::log::Log;
 use crate::platform::runtime::sync::{Notify, Semaphore};
 use crate::platform::runtime::time::Instant;
+use crate::platform::runtime::{task, time};
 use crate::prometheus::MetricsPage;
 
 /// Bytes that a connection may always hold. Its small calls therefore never wait for memory.
@@ -21,6 +22,8 @@ pub(super) const SHARE_MIN: Knob<usize> = Knob::new(128 << 10, 200..=2_000);
 const SHARE_MAX: Knob<usize> = Knob::new(256 << 20, 2_000..=20_000);
 /// Interval at which each [`Action`] is logged, except the closing of a connection.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which the default budget is derived again. Kubernetes can resize a running pod.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What memory is held for. Each use has its own share and queue, so a client that leaves a stream
 /// unread can still make calls, and a request never waits for its own response.
@@ -103,7 +106,7 @@ struct ActionRecord {
 
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
-    pub(super) limit: usize,
+    limit: AtomicUsize,
     /// `--max-concurrent-streams`.
     pub(super) streams_max: u32,
     pub(super) used: Totals,
@@ -119,7 +122,7 @@ pub(crate) struct MemoryBudget {
 impl MemoryBudget {
     pub(crate) fn new(limit: usize, streams_max: u32, log: Option<Log>) -> Arc<MemoryBudget> {
         Arc::new(MemoryBudget {
-            limit,
+            limit: AtomicUsize::new(limit),
             streams_max,
             used: Totals::default(),
             queues: queues(),
@@ -130,8 +133,37 @@ impl MemoryBudget {
         })
     }
 
+    pub(super) fn limit(&self) -> usize {
+        self.limit.load(Relaxed)
+    }
+
+    /// Keeps the limit at what `current_limit` returns, for as long as the budget exists.
+    pub(crate) fn follow(self: &Arc<Self>, current_limit: impl Fn() -> usize + 'static) {
+        let budget = Arc::downgrade(self);
+
+        task::spawn_local(async move {
+            loop {
+                time::sleep(FOLLOW_INTERVAL).await;
+                let Some(budget) = budget.upgrade() else { return };
+                budget.set_limit(current_limit());
+            }
+        });
+    }
+
+    /// Changes the limit. Memory that is held beyond a lower one makes new reservations wait.
+    pub(super) fn set_limit(&self, bytes: usize) {
+        if self.limit.swap(bytes, Relaxed) == bytes {
+            return;
+        }
+
+        if let Some(log) = &self.log {
+            let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+            log.info("the memory budget follows a new memory limit", &[("bytes", bytes.into())]);
+        }
+    }
+
     pub(super) fn free(&self) -> usize {
-        self.limit.saturating_sub(self.used.sum())
+        self.limit().saturating_sub(self.used.sum())
     }
 
     /// What one connection may hold for one use.
@@ -141,12 +173,12 @@ impl MemoryBudget {
 
     /// Whether so little is free that even a connection's oldest response waits.
     pub(super) fn is_low(&self) -> bool {
-        self.free() < self.limit / 4
+        self.free() < self.limit() / 4
     }
 
     /// Whether memory can be spent on work that no client waits for.
     pub(crate) fn is_mostly_free(&self) -> bool {
-        self.free() > self.limit / 2
+        self.free() > self.limit() / 2
     }
 
     /// Whether other clients need what one client holds: little is free, or they wait for memory of
@@ -160,7 +192,7 @@ impl MemoryBudget {
     /// Whether so much streamed data is unsent that streams must buffer less. One stream alone
     /// never holds an eighth of the budget.
     pub(crate) fn has_many_stalled_streams(&self) -> bool {
-        self.used.of(Use::Streaming) + self.used.of(Use::Events) > self.limit / 8
+        self.used.of(Use::Streaming) + self.used.of(Use::Events) > self.limit() / 8
     }
 
     pub(super) fn count(&self, action: Action) {
@@ -180,7 +212,7 @@ impl MemoryBudget {
         *logged_at = Some(Instant::now());
 
         let remote = remote.map(|remote| remote.to_string()).unwrap_or_default();
-        let used = format!("{} of {}", self.used.sum(), self.limit);
+        let used = format!("{} of {}", self.used.sum(), self.limit());
         let fields = [
             ("remote", (&remote).into()),
             ("use", USES[what as usize].into()),
@@ -192,7 +224,7 @@ impl MemoryBudget {
 
     pub(crate) fn write_metrics(&self, page: &mut MetricsPage) {
         let help = "The limit on memory that is held for clients.";
-        page.gauge("norn_memory_budget_bytes", help, self.limit as f64);
+        page.gauge("norn_memory_budget_bytes", help, self.limit() as f64);
 
         let help = "Memory that is held for clients.";
         let mut family = page.gauges("norn_memory_budget_used_bytes", help);

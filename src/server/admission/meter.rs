@@ -48,7 +48,7 @@ impl Account {
     /// their limits at once, until streams alone take the budget, or if the client ignores the
     /// throttle.
     fn must_refuse_streams(&self, limits: &Limits) -> bool {
-        let limit = self.budget.limit;
+        let limit = self.budget.limit();
         let used = self.budget.used.of(Use::Streams);
         let allowed = limit.saturating_add(limit / 4).saturating_sub(used) / 4;
         let has_too_many_streams =

@@ -30,6 +30,10 @@ impl Clients {
         let bytes = config.memory_budget_bytes();
         let log = Some(log.clone());
         let budget = MemoryBudget::new(bytes, config.streams_max, log);
+        if config.memory_budget.is_none() {
+            budget.follow(MemberConfig::default_memory_budget_bytes);
+        }
+
         let server = Rc::new(Client::server(Account::open(&budget, None)));
         Clients { budget, server, by_address: RefCell::default() }
     }

@@ -109,3 +109,14 @@ fn call_does_not_wait_for_its_own_response() {
         assert!(promised.is_some() && accounts[0].fits(0));
     });
 }
+
+#[test]
+fn reservations_follow_a_changed_limit() {
+    with_accounts(300 * MIB, 1, |accounts| {
+        accounts[0].budget.set_limit(30 * MIB);
+        assert_eq!(fill(&accounts[0]).len(), 10);
+
+        accounts[0].budget.set_limit(60 * MIB);
+        assert_eq!(fill(&accounts[0]).len(), 20);
+    });
+}
