@@ -2,6 +2,7 @@
 
 pub(crate) mod body_drain;
 pub mod client_runtime;
+mod compressed_body;
 pub mod compression;
 pub(crate) mod dialer;
 pub(crate) mod grpc_client;

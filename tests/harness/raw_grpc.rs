@@ -133,7 +133,14 @@ impl Connection {
 
         let mut client = self.client.clone().ready().await.expect("an open connection");
         let (head, requests) = client.send_request(request, false).expect("an open connection");
-        OpenCall { requests, head, body: None, buffer: BytesMut::new(), http_status: 0 }
+        OpenCall {
+            requests,
+            head,
+            body: None,
+            buffer: BytesMut::new(),
+            http_status: 0,
+            headers: http::HeaderMap::new(),
+        }
     }
 
     async fn call_framed(
@@ -161,6 +168,8 @@ pub struct OpenCall {
     buffer: BytesMut,
     /// 0 until the response has begun.
     pub http_status: u16,
+    /// Empty until the response has begun.
+    pub headers: http::HeaderMap,
 }
 
 impl OpenCall {
@@ -198,6 +207,7 @@ impl OpenCall {
                 if head.headers.contains_key("grpc-status") {
                     return Err(status_in(&head.headers));
                 }
+                self.headers = head.headers;
                 self.body.insert(body)
             }
         };

@@ -67,7 +67,7 @@ pub(crate) fn accept(
     core: &Rc<Core>,
     request: http2_stream::Request,
     extensions: &Extensions,
-    respond: Responder,
+    mut respond: Responder,
 ) {
     if core.is_removed() {
         refuse_stream_after_goaway(respond);
@@ -98,6 +98,7 @@ pub(crate) fn accept(
             Caller { core: Rc::clone(core), credentials: credentials(core, head, extensions) };
         match Compression::from_headers(head) {
             Ok(compression) => {
+                respond.set_compression(compression);
                 let frames = MessageReader::new(core, compression);
                 tokio::task::spawn_local(extension.serve(caller, frames, body, deadline, respond));
             }
@@ -122,7 +123,7 @@ pub(crate) fn accept(
     };
 
     let needs_leader = head.value(HAS_LEADER.as_str()) == Some(b"true");
-    let response = UnaryResponder { respond, call };
+    let mut response = UnaryResponder { respond, call };
     if needs_leader && !core.with_node(|node| node.has_leader()) {
         response.finish(&core.grpc_metrics, Err(Error::NoLeader.into()));
         return;
@@ -135,6 +136,7 @@ pub(crate) fn accept(
             return;
         }
     };
+    response.respond.set_compression(compression);
 
     let source = MessageSource::Client { frames: MessageReader::new(core, compression), body };
     let stream_request = request_stream(core, route_index, source, head, extensions);

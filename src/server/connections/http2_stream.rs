@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::stream;
 use http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, UPGRADE};
 use http::{HeaderMap, Response, StatusCode};
 use http_body::{Body as _, Frame};
@@ -18,10 +19,12 @@ use norn_grpc::connection::{self, Field};
 use norn_grpc::{Reason, RequestHead};
 use norn_knobs::Knob;
 
-use super::http2_link::ConnectionHandle;
+use super::compressed_body::{self, COMPRESSED_BYTES_MIN};
+use super::compression::Compression;
+use super::http2_link::{ConnectionHandle, charge_unary};
 use crate::admission::fair_queue::Client;
 use crate::admission::upload::Upload;
-use crate::connections::reply::{Body, JSON, Status};
+use crate::connections::reply::{Body, BodyPart, JSON, Status, frame_head, grpc_response};
 use crate::platform::runtime::{task, time};
 
 /// Ready messages of a stream are coalesced into frames of up to the default maximum frame size. A
@@ -178,6 +181,7 @@ impl http_body::Body for RequestBody {
 pub(crate) struct Responder {
     link: ConnectionHandle,
     stream: u32,
+    compression: Compression,
 }
 
 impl Drop for Responder {
@@ -188,12 +192,27 @@ impl Drop for Responder {
 
 impl Responder {
     pub(crate) fn new(link: ConnectionHandle, stream: u32) -> Responder {
-        Responder { link, stream }
+        Responder { link, stream, compression: Compression::None }
+    }
+
+    /// Sets the compression of a gRPC response. Like grpc-go, callers pass that of the request.
+    pub(crate) fn set_compression(&mut self, compression: Compression) {
+        self.compression = compression;
     }
 
     /// Sends the only message of a call, and the status OK.
     pub(crate) fn send_unary(self, message: Bytes) {
-        self.link.send_unary(self.stream, message);
+        if self.compression == Compression::None || message.len() < COMPRESSED_BYTES_MIN.get() {
+            self.link.send_unary(self.stream, message);
+            return;
+        }
+
+        let parts = [
+            BodyPart::Raw(Bytes::copy_from_slice(&frame_head(message.len()))),
+            BodyPart::Raw(charge_unary(self.link.account(), message)),
+            BodyPart::End(Status::OK),
+        ];
+        task::spawn_local(send(self, grpc_response(Body::from_stream(stream::iter(parts)))));
     }
 
     /// The connection's client. `None` in a proxy.
@@ -273,7 +292,12 @@ pub(crate) async fn send_page(respond: Responder, method: &http::Method, page: R
 /// server, it sends nothing before the first part is ready, so a response that ends at once is a
 /// single frame.
 pub(crate) async fn send(respond: Responder, response: Response<Body>) {
-    let (mut head, body) = response.into_parts();
+    let (mut head, mut body) = response.into_parts();
+    if respond.compression == Compression::Gzip {
+        head.headers.insert("grpc-encoding", HeaderValue::from_static("gzip"));
+        body = compressed_body::compress(body, respond.link.account().cloned());
+    }
+
     let status = head.status.as_u16();
     if body.is_end_stream() {
         respond.send_headers(status, &head.headers, true);

@@ -1,12 +1,16 @@
 //! gRPC features beyond simple calls: cancellation and compression.
 
-use std::io::Write;
+use std::io::{Read, Write};
 
 use flate2::Compression;
+use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use norn_tests::Server;
-use norn_tests::raw_grpc::{GrpcStatus, call_with};
-use norn_tests::req::{all, get, put, watch};
+use norn_tests::forwarder::Forwarder;
+use norn_tests::pb::watch_request::RequestUnion;
+use norn_tests::pb::{RangeResponse, WatchRequest, WatchResponse};
+use norn_tests::raw_grpc::{Connection, GrpcStatus, OpenCall, call_with};
+use norn_tests::req::{all, get, put, range, watch};
+use norn_tests::{Client, Cluster, Server, ServerSetup};
 use prost::Message;
 use tonic::Code;
 
@@ -83,4 +87,53 @@ async fn gzip_compressed_requests_are_accepted() {
     // A few bytes that expand to more than the limit for requests.
     let bomb = encoded("gzip", 1, &gzip(&vec![0; 64 << 20])).await.expect("a refusal");
     assert_eq!(bomb.code, Code::ResourceExhausted as i32, "{bomb:?}");
+}
+
+/// The next response of a call, which must be compressed to less than a tenth.
+async fn next_compressed<M: Message + Default>(call: &mut OpenCall) -> M {
+    let compressed = call.next().await.expect("a response");
+    assert_eq!(call.headers["grpc-encoding"], "gzip");
+
+    let mut plain = Vec::new();
+    GzDecoder::new(&compressed[..]).read_to_end(&mut plain).expect("gzip");
+    assert!(compressed.len() < plain.len() / 10, "{} of {}", compressed.len(), plain.len());
+    M::decode(&plain[..]).expect("a valid response")
+}
+
+#[tokio::test]
+async fn responses_are_compressed_like_their_requests_by_members_and_proxies() {
+    let cluster = Cluster::start_with(1, &ServerSetup::single_member());
+    let proxy = Forwarder::proxy(&cluster, &[]);
+    let client = Client::new(&proxy.port.url());
+
+    // Together they are a large response, which a member reads in chunks.
+    let value = "v".repeat(900_000);
+    for key in ["a", "b", "c", "d"] {
+        client.put(put(key, &value)).await.unwrap();
+    }
+
+    for address in [cluster.servers[0].client_address(), proxy.port.address()] {
+        let connection = Connection::open(&address).await.unwrap();
+        let headers = [("grpc-encoding", "gzip")];
+
+        for (request, count) in [(get("a"), 1), (range("a", "e"), 4)] {
+            let mut call = connection.open_call("/etcdserverpb.KV/Range", &headers).await;
+            call.send(&request, true);
+
+            let response: RangeResponse = next_compressed(&mut call).await;
+            assert_eq!(response.kvs.iter().filter(|kv| kv.value == value).count(), count);
+            assert_eq!(call.next().await, Err(GrpcStatus::new(Code::Ok, "")));
+        }
+
+        let mut stream = connection.open_call("/etcdserverpb.Watch/Watch", &headers).await;
+        let create = RequestUnion::CreateRequest(watch("e"));
+        stream.send(&WatchRequest { request_union: Some(create) }, false);
+        stream.next().await.expect("the created response");
+
+        for _ in 0..2 {
+            client.put(put("e", &value)).await.unwrap();
+            let response: WatchResponse = next_compressed(&mut stream).await;
+            assert_eq!(response.events[0].kv.as_ref().unwrap().value, value);
+        }
+    }
 }

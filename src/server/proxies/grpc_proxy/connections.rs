@@ -126,7 +126,7 @@ async fn serve_connection(
     flush.run_until_stalled(served, WRITE_STALL_TIMEOUT).await;
 }
 
-async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, respond: Responder) {
+async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut respond: Responder) {
     if !is_grpc(&request) {
         let page = http_endpoints::serve(&proxy, &request).await;
         return send_page(respond, request.method(), page).await;
@@ -142,11 +142,13 @@ async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, respond:
         Ok(route) => route,
         Err(status) => return send_status(respond, &status),
     };
-    let frames = match Compression::from_headers(&head.headers) {
-        Ok(compression) => MessageReader::with_limit(proxy.request_bytes_max, compression),
+    let compression = match Compression::from_headers(&head.headers) {
+        Ok(compression) => compression,
         Err(status) => return send_status(respond, &status),
     };
+    respond.set_compression(compression);
 
+    let frames = MessageReader::with_limit(proxy.request_bytes_max, compression);
     let requests = RequestMessages { frames, body };
     let result = deadline.run(handle_grpc(&proxy, route, &head.headers, requests));
     // When a client cancels its call, the call to the cluster is cancelled, too.

@@ -14,6 +14,12 @@ pub fn prefix(len: usize) -> [u8; PREFIX_BYTES] {
     [0, a, b, c, d]
 }
 
+/// Returns the prefix of a message that has `len` bytes after its compression.
+pub fn compressed_prefix(len: usize) -> [u8; PREFIX_BYTES] {
+    let [_, a, b, c, d] = prefix(len);
+    [1, a, b, c, d]
+}
+
 /// Returns the message with its prefix.
 pub fn framed(message: &[u8]) -> Bytes {
     let mut frame = Vec::with_capacity(message.len() + PREFIX_BYTES);
