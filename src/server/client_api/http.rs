@@ -1,6 +1,7 @@
 //! HTTP requests of clients, browsers and other members.
 
 mod abortable_body;
+mod accept_encoding;
 pub(crate) mod browsers;
 pub(crate) mod debug;
 pub mod gateway;

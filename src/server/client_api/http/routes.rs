@@ -7,15 +7,15 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::GzEncoder;
 use http::header::{
-    ACCEPT_ENCODING, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
-    ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_ENCODING, HeaderValue, X_CONTENT_TYPE_OPTIONS,
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    CONTENT_ENCODING, HeaderValue, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{Method as HttpMethod, Request, Response, StatusCode};
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use super::{browsers, debug, gateway, paths, websocket};
+use super::{accept_encoding, browsers, debug, gateway, paths, websocket};
 use crate::client_api::auth::user_from_certificate;
 use crate::config::MemberConfig;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
@@ -114,16 +114,16 @@ pub(crate) async fn serve_status_endpoints<B>(
 }
 
 /// Prometheus asks for gzip, which shrinks a scrape to about a tenth.
-fn serve_metrics(request: &http::HeaderMap, text: String) -> Response<Body> {
+pub(crate) fn serve_metrics(request: &http::HeaderMap, text: impl Into<Bytes>) -> Response<Body> {
     const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 
-    let accepted = request.get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
-    if !accepted.is_some_and(|list| list.split(',').any(|coding| coding.trim() == "gzip")) {
+    let text: Bytes = text.into();
+    if !accept_encoding::prefers_gzip(request) {
         return page(200, CONTENT_TYPE, text);
     }
 
     let mut compressed = Vec::new();
-    let mut encoder = GzEncoder::new(text.as_bytes(), Compression::fast());
+    let mut encoder = GzEncoder::new(&text[..], Compression::fast());
     encoder.read_to_end(&mut compressed).expect("a read from memory cannot fail");
 
     let mut response = page(200, CONTENT_TYPE, compressed);

@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, Request, Response};
 use norn_proto::etcdserverpb::RangeRequest;
 use prost::Message;
@@ -12,6 +11,7 @@ use prost::Message;
 use super::Proxy;
 use super::member_watch::{MemberWatch, WatchKey};
 use crate::client_api::http::debug;
+use crate::client_api::http::routes::serve_metrics;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::platform::runtime::time;
 use crate::prometheus::MetricsPage;
@@ -29,12 +29,9 @@ pub(crate) async fn serve<B>(proxy: &Rc<Proxy>, request: &Request<B>) -> Respons
 
     let found = routes::find(table::PROXY, request.method(), request.uri().path());
     match found.map(|(route, _)| route.page) {
-        Ok(ProxyPage::ClusterMetrics) => upstream_metrics(proxy).await,
+        Ok(ProxyPage::ClusterMetrics) => upstream_metrics(proxy, request.headers()).await,
         Ok(ProxyPage::ClusterHealth) => health_response(upstream_health(proxy).await),
-        Ok(ProxyPage::Metrics) => {
-            let text = proxy_metrics(proxy);
-            page(200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores", text)
-        }
+        Ok(ProxyPage::Metrics) => serve_metrics(request.headers(), proxy_metrics(proxy)),
         Ok(ProxyPage::Health) => health_response(proxy_health(proxy).await),
         Ok(ProxyPage::CpuProfile) if proxy.pprof_enabled => {
             debug::profile(request.uri().query().unwrap_or_default()).await
@@ -65,15 +62,11 @@ fn health_response(result: Result<(), Unhealthy>) -> Response<Body> {
 }
 
 /// Fetches the metrics of one member, chosen round-robin.
-async fn upstream_metrics(proxy: &Rc<Proxy>) -> Response<Body> {
+async fn upstream_metrics(proxy: &Rc<Proxy>, request: &HeaderMap) -> Response<Body> {
     let url = proxy.calls.upstream.next_url();
     match proxy.http_dialer.get(&url, "/metrics").await {
-        Ok((status, text)) => {
-            let mut page = page(status, PLAIN, text);
-            let content_type = http::HeaderValue::from_static("text/plain; version=0.0.4");
-            page.headers_mut().insert(CONTENT_TYPE, content_type);
-            page
-        }
+        Ok((200, text)) => serve_metrics(request, text),
+        Ok((status, text)) => page(status, PLAIN, text),
         Err(error) => page(500, PLAIN, format!("{url}/metrics: {error}\n")),
     }
 }
