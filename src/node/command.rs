@@ -11,6 +11,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 
 use crate::auth::{AuthCall, AuthRequest, Caller};
 use crate::command::v2_request::V2Request;
+use crate::encoding::nested_txn;
 
 /// Header of a command: the requesting user, and the request id by which a member finds the call
 /// that waits for this entry.
@@ -68,6 +69,8 @@ impl std::error::Error for CommandError {}
 
 /// The field number of the header in etcd's `InternalRaftRequest`.
 const HEADER: u32 = 100;
+/// The field number of a transaction there.
+const TXN: u32 = 6;
 
 /// The operation names in etcd's metrics.
 pub const OPS: [&str; 16] = [
@@ -159,6 +162,10 @@ impl Command {
                 let pb::RequestHeader { id, username, auth_revision, .. } =
                     pb::RequestHeader::decode(body).map_err(malformed)?;
                 header = CommandHeader { id, username, auth_revision };
+            } else if field == TXN {
+                let txn = nested_txn::decode(body);
+                let txn = txn.map_err(|error| CommandError::Malformed(error.to_string()))?;
+                command = Some(Command::Txn(txn));
             } else if let Some(decoded) = Command::decode_body(field, body).map_err(malformed)? {
                 command = Some(decoded);
             }
@@ -177,7 +184,6 @@ impl Command {
             3 => Command::Range(Message::decode(body)?),
             4 => Command::Put(Message::decode(body)?),
             5 => Command::DeleteRange(Message::decode(body)?),
-            6 => Command::Txn(Message::decode(body)?),
             7 => Command::Compaction(Message::decode(body)?),
             8 => Command::LeaseGrant(Message::decode(body)?),
             9 => Command::LeaseRevoke(Message::decode(body)?),
@@ -200,7 +206,7 @@ impl Command {
             Command::Range(request) => (3, request.encoded_len()),
             Command::Put(request) => (4, request.encoded_len()),
             Command::DeleteRange(request) => (5, request.encoded_len()),
-            Command::Txn(request) => (6, request.encoded_len()),
+            Command::Txn(request) => (TXN, request.encoded_len()),
             Command::Compaction(request) => (7, request.encoded_len()),
             Command::LeaseGrant(request) => (8, request.encoded_len()),
             Command::LeaseRevoke(request) => (9, request.encoded_len()),

@@ -10,7 +10,7 @@ use super::{Calls, responses};
 use crate::command::Command;
 use crate::command::cost::{put_cost, txn_cost};
 use crate::encoding::convert::{self, decode};
-use crate::encoding::txn_items;
+use crate::encoding::nested_txn::decode_txn_request;
 use crate::ids::CallId;
 use crate::large_reads::{LargeReads, UndecidedTxn, put_would_block, txn_would_block};
 use crate::state::State;
@@ -85,9 +85,7 @@ pub(crate) fn txn<R: Reader>(
     call_id: CallId,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
-    txn_items::check_count(&body, turn.config.txn_ops_max)?;
-
-    let message: pb::TxnRequest = decode(body.clone())?;
+    let message = decode_txn_request(body.clone(), turn.config.txn_ops_max)?;
     check_quota(turn, state, &mut calls.proposals, txn_cost(&message))?;
 
     let request = convert::txn_request(&message)?;

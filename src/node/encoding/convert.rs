@@ -8,6 +8,7 @@ use pb::request_op::Request as OpRequest;
 use prost::Message;
 
 use crate::Error;
+use crate::encoding::nested_txn::TXN_DEPTH_MAX;
 use crate::encoding::wire::{Header, LengthPrefixFn, Writer, field_bytes};
 
 pub(crate) fn range_request(message: &pb::RangeRequest) -> Result<mvcc::RangeRequest, Error> {
@@ -63,10 +64,6 @@ pub(crate) fn delete_request(message: &pb::DeleteRangeRequest) -> mvcc::DeleteRe
         prev_kv: message.prev_kv,
     }
 }
-
-/// Depth up to which transactions may be nested. Deeper ones are refused before anything recurses
-/// into them. etcd's limit on operations allows at most 128 levels.
-pub(crate) const TXN_DEPTH_MAX: usize = 128;
 
 pub(crate) fn txn_request(message: &pb::TxnRequest) -> Result<mvcc::TxnRequest, Error> {
     txn_at_depth(message, 0)

@@ -13,16 +13,12 @@ const LISTS: usize = 3;
 /// The least that an item takes on the wire.
 const ITEM_BYTES_MIN: usize = 2;
 
-// The numbers of the fields in `TxnRequest`, and that of a nested one in `RequestOp`.
+/// The number of the field for comparisons in `TxnRequest`.
 const COMPARE: u32 = 1;
-const NESTED_TXN: u32 = 4;
+/// The number of the field for a nested transaction, in `RequestOp` and in `ResponseOp`.
+pub(super) const NESTED_TXN: u32 = 4;
 
-/// Whether a transaction is too large to decode only for a log or a trace.
-pub fn has_too_many_items(request: &[u8]) -> bool {
-    check_count(request, 0).is_err()
-}
-
-pub(crate) fn check_count(request: &[u8], ops_max: usize) -> Result<(), Error> {
+pub(super) fn check_count(request: &[u8], ops_max: usize) -> Result<(), Error> {
     let mut left = ITEMS_MAX.max(ops_max.saturating_mul(LISTS));
     if request.len() / ITEM_BYTES_MIN <= left {
         return Ok(());

@@ -2,7 +2,7 @@
 //! decodes only the requests that it reports.
 
 use bytes::Bytes;
-use norn_node::{Command, Method, has_too_many_items};
+use norn_node::{Command, Method, decode_txn_request};
 use norn_proto::etcdserverpb::RequestOp;
 use norn_proto::etcdserverpb::request_op::Request;
 
@@ -23,8 +23,7 @@ pub(super) fn command(method: Method, message: &Bytes) -> Option<Command> {
         Method::Range => decode(message).map(Command::Range),
         Method::Put => decode(message).map(Command::Put),
         Method::DeleteRange => decode(message).map(Command::DeleteRange),
-        Method::Txn if has_too_many_items(message) => None,
-        Method::Txn => decode(message).map(Command::Txn),
+        Method::Txn => decode_txn_request(message.clone(), 0).ok().map(Command::Txn),
         Method::Compact => decode(message).map(Command::Compaction),
         Method::LeaseGrant => decode(message).map(Command::LeaseGrant),
         Method::LeaseRevoke => decode(message).map(Command::LeaseRevoke),
