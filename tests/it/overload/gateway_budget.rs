@@ -241,3 +241,29 @@ async fn client_can_send_all_of_an_oversized_request_and_read_the_error() {
     begin_post(&server, "/v3/kv/put", body.len(), &body).read_to_string(&mut response).unwrap();
     assert!(response.starts_with("HTTP/1.1 4") && response.contains("large"), "{response}");
 }
+
+#[tokio::test]
+async fn transaction_of_tiny_operations_is_refused_within_the_budget() {
+    let (server, _client) = start(0, 0).await;
+    let operations = vec![r#"{"requestPut":{}}"#; 150_000].join(",");
+    let body = format!(r#"{{"success":[{operations}]}}"#);
+
+    assert_memory_is_bounded(&server, || {
+        let response = http::post(&server.client_address(), "/v3/kv/txn", body.as_bytes());
+        assert_eq!(response.json()["message"], "etcdserver: too many operations in txn request");
+    });
+}
+
+#[tokio::test]
+async fn deeply_nested_transaction_is_run_and_replayed() {
+    let (mut server, _client) = start(0, 0).await;
+    let innermost = r#"{"success":[{"requestPut":{"key":"aw=="}}]}"#.to_owned();
+    let nest = |inner, _| format!(r#"{{"success":[{{"requestTxn":{inner}}}]}}"#);
+    let body = (0..127).fold(innermost, nest);
+
+    let response = http::post(&server.client_address(), "/v3/kv/txn", body.as_bytes());
+    assert_eq!(response.text().matches("response_txn").count(), 127, "{}", response.text());
+
+    server.crash_and_restart();
+    assert_eq!(server.client().range(get("k")).await.unwrap().count, 1);
+}

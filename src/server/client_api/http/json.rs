@@ -10,7 +10,6 @@ pub mod values;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, SerializeOptions};
 
 pub use self::error::{DecodeError, EncodeError, Position, SyntaxError};
@@ -48,7 +47,7 @@ impl MethodTypes {
 /// # Errors
 /// A message for the client that names the first invalid field.
 pub fn to_protobuf(descriptor: &MessageDescriptor, json: &Json) -> Result<Bytes, DecodeError> {
-    Ok(message::read_message(descriptor, json)?.encode_to_vec().into())
+    Ok(message::read_message(descriptor, json)?.into())
 }
 
 /// Writes an encoded message as JSON, with `prost-reflect`. The server does not use this function:
@@ -89,6 +88,7 @@ pub fn escaped_for_html(json: String) -> String {
 #[cfg(test)]
 mod tests {
     use norn_proto::etcdserverpb as pb;
+    use prost::Message as _;
 
     use super::*;
     use values::JsonSplitter;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use http::HeaderMap;
-use norn_node::{Code, Error};
+use norn_node::{Code, Error, decode_txn_request, decode_txn_response};
 use norn_proto::etcdserverpb as pb;
 use norn_proto::{v3electionpb, v3lockpb};
 use prost::Message;
@@ -82,13 +82,7 @@ impl UnaryProxy {
                 self.namespace.strip_kvs(&mut response.prev_kvs);
                 Ok(response.encode_to_vec().into())
             }
-            "/etcdserverpb.KV/Txn" => {
-                let mut request: pb::TxnRequest = decode(message)?;
-                self.namespace.prefix_txn(&mut request);
-                let mut response: pb::TxnResponse = self.write(&call, &request).await?;
-                self.namespace.strip_txn(&mut response);
-                Ok(response.encode_to_vec().into())
-            }
+            "/etcdserverpb.KV/Txn" => self.txn(&call, message).await,
             "/etcdserverpb.Lease/LeaseTimeToLive" => {
                 let response = self.upstream.call_unary(&call, &message, true).await?;
                 let mut response: pb::LeaseTimeToLiveResponse = decode(response)?;
@@ -116,6 +110,23 @@ impl UnaryProxy {
                 self.upstream.call_unary(&call, &message, RETRYABLE_METHODS.contains(&path)).await
             }
         }
+    }
+
+    /// Forwards a transaction. Only a namespace needs it decoded, and the members' limit on
+    /// operations is not known here.
+    async fn txn(&self, call: &UpstreamCall, message: Bytes) -> Result<Bytes, Status> {
+        if self.namespace.is_empty() {
+            return self.observe_write(self.upstream.call_unary(call, &message, false)).await;
+        }
+
+        let mut request = decode_txn_request(message, 0)?;
+        self.namespace.prefix_txn(&mut request);
+        let request = request.encode_to_vec().into();
+
+        let response = self.observe_write(self.upstream.call_unary(call, &request, false)).await?;
+        let mut response = decode_txn_response(response)?;
+        self.namespace.strip_txn(&mut response);
+        Ok(response.encode_to_vec().into())
     }
 
     /// Forwards a `Lock` or a `Campaign`. Neither is safe to retry: once the first member notices

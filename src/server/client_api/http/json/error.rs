@@ -27,6 +27,8 @@ pub enum DecodeError {
     UnexpectedEof,
     #[error("proto: exceeded max recursion depth")]
     TooDeep,
+    #[error("proto: field {field} has more than {items_max} items")]
+    TooManyItems { field: String, items_max: usize },
     #[error("proto: syntax error ({at}): invalid UTF-8 in string")]
     InvalidUtf8 { at: Position },
     #[error("proto: syntax error ({at}): invalid escape code {} in string", quote(.escape))]

@@ -1,12 +1,17 @@
 //! Converts a JSON value to an etcd message by protobuf's JSON mapping. Fields may have either of
 //! their names, numbers may be strings, and base64 may use either alphabet. Unknown fields are
 //! skipped. Errors have the message and position of Go's protojson.
+//!
+//! Each field is encoded as soon as it is read. As a tree, a transaction of tiny operations would
+//! take a hundred times the memory of its text before the node could count them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use norn_node::TXN_DEPTH_MAX;
+use prost::Message as _;
 use prost_reflect::{
     Cardinality, DynamicMessage, FieldDescriptor, Kind as Type, MessageDescriptor, Value,
 };
@@ -15,18 +20,22 @@ use super::error::DecodeError;
 use super::tokens::{Kind, Token, Tokenizer, is_literal_byte};
 use super::values::Json;
 
-/// Maximum nesting depth of messages, as in prost. etcd allows 10,000, which only a hostile client
-/// would need.
-const DEPTH_MAX: usize = 100;
+/// Maximum nesting depth of messages. Each level of a transaction takes two, and the innermost
+/// operation one more.
+const DEPTH_MAX: usize = 2 * (TXN_DEPTH_MAX + 1) + 1;
+/// Items in a list of scalars, such as a watch's filters or a member's URLs.
+const SCALARS_MAX: usize = 65_536;
 /// Number of digits of the largest number.
 const DIGITS_MAX: usize = 20;
 
+/// Returns the encoded message.
+///
 /// # Errors
 /// A message for the client that names the first invalid field.
 pub(crate) fn read_message(
     descriptor: &MessageDescriptor,
     json: &Json,
-) -> Result<DynamicMessage, DecodeError> {
+) -> Result<Vec<u8>, DecodeError> {
     MessageParser { tokens: Tokenizer::from_json(json), depth: 0 }.message(descriptor)
 }
 
@@ -36,7 +45,7 @@ struct MessageParser<'a> {
 }
 
 impl MessageParser<'_> {
-    fn message(&mut self, descriptor: &MessageDescriptor) -> Result<DynamicMessage, DecodeError> {
+    fn message(&mut self, descriptor: &MessageDescriptor) -> Result<Vec<u8>, DecodeError> {
         if self.depth == DEPTH_MAX {
             return Err(DecodeError::TooDeep);
         }
@@ -47,7 +56,7 @@ impl MessageParser<'_> {
             return Err(self.unexpected(&token));
         }
 
-        let mut message = DynamicMessage::new(descriptor.clone());
+        let mut encoded_fields = BTreeMap::new();
         let mut seen = SeenFields::default();
         loop {
             let token = self.tokens.read_token()?;
@@ -56,7 +65,10 @@ impl MessageParser<'_> {
                 Kind::Name(name) => {
                     let named = descriptor.get_field_by_json_name(name);
                     match named.or_else(|| descriptor.get_field_by_name(name)) {
-                        Some(field) => self.field(&mut message, &field, &token, &mut seen)?,
+                        Some(field) => {
+                            let encoded = self.field(&field, &token, &mut seen)?;
+                            encoded_fields.insert(field.number(), encoded);
+                        }
                         None => self.skip_value()?,
                     }
                 }
@@ -65,16 +77,16 @@ impl MessageParser<'_> {
         }
 
         self.depth -= 1;
-        Ok(message)
+        Ok(encoded_fields.into_values().collect::<Vec<_>>().concat())
     }
 
+    /// Reads the value of a field, and returns its encoding with its key.
     fn field(
         &mut self,
-        message: &mut DynamicMessage,
         field: &FieldDescriptor,
         name: &Token<'_>,
         seen: &mut SeenFields,
-    ) -> Result<(), DecodeError> {
+    ) -> Result<Vec<u8>, DecodeError> {
         if !seen.fields.insert(field.number()) {
             let at = self.tokens.position(name.at);
             return Err(DecodeError::DuplicateField { at, token: name.raw.to_owned() });
@@ -83,13 +95,11 @@ impl MessageParser<'_> {
         // A field whose value is `null` stays unset.
         if self.tokens.peek() == Some(b'n') {
             self.tokens.read_token()?;
-            return Ok(());
+            return Ok(Vec::new());
         }
 
         if field.cardinality() == Cardinality::Repeated {
-            let list = self.list(field)?;
-            message.set_field(field, Value::List(list));
-            return Ok(());
+            return self.list(field);
         }
 
         if let Some(oneof) = field.containing_oneof()
@@ -101,32 +111,63 @@ impl MessageParser<'_> {
                 oneof: oneof.full_name().to_owned(),
             });
         }
-        if let Some(value) = self.value(field)? {
-            message.set_field(field, value);
+
+        let mut encoded = Vec::new();
+        if let Type::Message(descriptor) = field.kind() {
+            self.embed_message(field, &descriptor, &mut encoded)?;
+        } else if let Some(value) = self.scalar_value(field)? {
+            encoded = encode_field(field, value);
         }
-        Ok(())
+        Ok(encoded)
     }
 
-    fn list(&mut self, field: &FieldDescriptor) -> Result<Vec<Value>, DecodeError> {
+    fn list(&mut self, field: &FieldDescriptor) -> Result<Vec<u8>, DecodeError> {
         let token = self.tokens.read_token()?;
         if token.kind != Kind::ArrayOpen {
             return Err(self.unexpected(&token));
         }
 
-        let mut list = Vec::new();
-        while self.tokens.peek() != Some(b']') {
-            list.extend(self.value(field)?);
+        let mut encoded = Vec::new();
+        if let Type::Message(descriptor) = field.kind() {
+            while self.tokens.peek() != Some(b']') {
+                self.embed_message(field, &descriptor, &mut encoded)?;
+            }
+        } else {
+            encoded = encode_field(field, Value::List(self.scalar_values(field)?));
         }
+
         self.tokens.read_token()?;
-        Ok(list)
+        Ok(encoded)
     }
 
-    /// Reads one value of a field. `None`: an enum value with an unknown name.
-    fn value(&mut self, field: &FieldDescriptor) -> Result<Option<Value>, DecodeError> {
-        if let Type::Message(descriptor) = field.kind() {
-            return self.message(&descriptor).map(|message| Some(Value::Message(message)));
-        }
+    /// Reads a message, and appends it to `out` as a value of this field.
+    fn embed_message(
+        &mut self,
+        field: &FieldDescriptor,
+        descriptor: &MessageDescriptor,
+        out: &mut Vec<u8>,
+    ) -> Result<(), DecodeError> {
+        let message = self.message(descriptor)?;
+        prost::encoding::bytes::encode(field.number(), &message, out);
+        Ok(())
+    }
 
+    /// Reads the items of a list up to its closing bracket.
+    fn scalar_values(&mut self, field: &FieldDescriptor) -> Result<Vec<Value>, DecodeError> {
+        let mut values = Vec::new();
+
+        while self.tokens.peek() != Some(b']') {
+            if values.len() == SCALARS_MAX {
+                let field = field.json_name().to_owned();
+                return Err(DecodeError::TooManyItems { field, items_max: SCALARS_MAX });
+            }
+            values.extend(self.scalar_value(field)?);
+        }
+        Ok(values)
+    }
+
+    /// Reads one value that is not a message. `None`: an enum value with an unknown name.
+    fn scalar_value(&mut self, field: &FieldDescriptor) -> Result<Option<Value>, DecodeError> {
         let token = self.tokens.read_token()?;
         if let (Type::Enum(names), Kind::String(name)) = (field.kind(), &token.kind) {
             return Ok(names
@@ -169,6 +210,12 @@ impl MessageParser<'_> {
 struct SeenFields {
     fields: BTreeSet<u32>,
     oneofs: BTreeSet<String>,
+}
+
+fn encode_field(field: &FieldDescriptor, value: Value) -> Vec<u8> {
+    let mut message = DynamicMessage::new(field.parent_message().clone());
+    message.set_field(field, value);
+    message.encode_to_vec()
 }
 
 fn scalar(kind: &Type, token: &Token<'_>) -> Option<Value> {
