@@ -279,6 +279,11 @@ impl UpstreamStream {
         }
     }
 
+    /// Whether the call has had a response, and has not ended.
+    pub(crate) fn is_open(&self) -> bool {
+        self.stream.endpoint().is_some()
+    }
+
     /// Like [`next`](Self::next), but stays with a member that is avoided.
     pub(crate) async fn next_even_if_avoided(&mut self) -> Result<Option<Bytes>, Status> {
         self.stream.next().await.map_err(|error| self.upstream.to_status(&error))

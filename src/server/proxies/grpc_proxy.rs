@@ -8,6 +8,8 @@ mod connections;
 mod event_batches;
 mod http_endpoints;
 mod member_health;
+mod member_stream;
+mod member_streams;
 mod member_watch;
 mod namespace;
 mod options;
@@ -18,6 +20,7 @@ mod renewals;
 mod response_queue;
 mod shared_watches;
 mod wait_queue;
+mod watch_inbox;
 mod watch_receiver;
 mod watch_stream;
 
@@ -110,7 +113,10 @@ async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), ProxyError> {
     if !options.sync_interval.is_zero() {
         task::spawn_local(sync_endpoints(Rc::clone(&proxy.calls.upstream), options.sync_interval));
     }
-    task::spawn_local(member_health::monitor(Rc::clone(&proxy.calls.upstream)));
+    // A proxy with one fixed endpoint has no choice, and need not wake up to make it.
+    if options.endpoints.len() > 1 || !options.sync_interval.is_zero() {
+        task::spawn_local(member_health::monitor(Rc::clone(&proxy.calls.upstream)));
+    }
 
     log.info("started gRPC proxy", &[("address", (&options.listen).into())]);
     crate::serve::systemd::notify_systemd();

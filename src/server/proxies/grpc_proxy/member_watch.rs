@@ -1,22 +1,19 @@
-//! One watch on a member, with an upstream stream of its own.
+//! One watch on a member.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue};
 use norn_node::Code;
-use norn_proto::etcdserverpb::watch_request::RequestUnion;
-use norn_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest, WatchResponse};
-use prost::Message;
+use norn_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchResponse};
 
-use crate::client_api::grpc::HAS_LEADER;
-use crate::client_api::grpc::streams::decode;
-use crate::connections::grpc_client::{GrpcClient, UpstreamCall, UpstreamStream, is_no_leader};
+use super::member_stream::{MemberStream, NO_WATCH_ID};
+use super::member_streams::{MemberStreams, StreamHeaders};
+use super::watch_inbox::WatchInbox;
+use crate::connections::grpc_client::is_no_leader;
 use crate::connections::reply::Status;
 use crate::platform::runtime::time;
 
-const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// Delay before another attempt to open a watch.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -29,22 +26,7 @@ const LEADER_WAIT: Duration = Duration::from_secs(3);
 pub(crate) struct WatchKey {
     pub key: Bytes,
     pub end: Bytes,
-    pub token: Option<HeaderValue>,
-    /// Whether the watch ends when there is no leader.
-    pub needs_leader: bool,
-}
-
-impl WatchKey {
-    fn upstream_call(&self) -> UpstreamCall {
-        let mut headers = HeaderMap::new();
-        if let Some(token) = &self.token {
-            headers.insert("token", token.clone());
-        }
-        if self.needs_leader {
-            headers.insert(HAS_LEADER, HeaderValue::from_static("true"));
-        }
-        UpstreamCall::for_client(PATH, &headers)
-    }
+    pub headers: StreamHeaders,
 }
 
 /// Why a watch was not opened.
@@ -73,10 +55,12 @@ impl OpenError {
 
 /// A watch that a member has accepted. Dropping it cancels the watch.
 pub(crate) struct MemberWatch {
-    stream: UpstreamStream,
+    stream: Rc<MemberStream>,
+    id: i64,
+    inbox: Rc<WatchInbox>,
     /// The header of the member's `created` response.
     pub header: pb::ResponseHeader,
-    /// The lowest revision that an event can have.
+    /// The lowest revision whose events are needed. One in the future also gets earlier events.
     pub start: i64,
 }
 
@@ -84,14 +68,14 @@ impl MemberWatch {
     /// Opens a watch at revision `start`, or after the current revision if it is 0. Retries while
     /// no member is reachable.
     pub(crate) async fn open(
-        upstream: &Rc<GrpcClient>,
+        streams: &Rc<MemberStreams>,
         watch_key: &WatchKey,
         start: i64,
     ) -> Result<MemberWatch, OpenError> {
         loop {
-            match MemberWatch::open_once(upstream, watch_key, start).await {
+            match MemberWatch::open_once(streams, watch_key, start).await {
                 Err(OpenError::Failed(status))
-                    if upstream.is_transient(&status) && !is_no_leader(&status) => {}
+                    if streams.upstream.is_transient(&status) && !is_no_leader(&status) => {}
                 opened => return opened,
             }
             time::sleep(RETRY_DELAY).await;
@@ -101,15 +85,15 @@ impl MemberWatch {
     /// Like [`open`](Self::open), for a watch that a client already has. The member that it left
     /// may have been the leader, so the others get time for an election.
     pub(crate) async fn reopen(
-        upstream: &Rc<GrpcClient>,
+        streams: &Rc<MemberStreams>,
         watch_key: &WatchKey,
         start: i64,
     ) -> Result<MemberWatch, OpenError> {
         let began = time::Instant::now();
         loop {
-            match MemberWatch::open(upstream, watch_key, start).await {
+            match MemberWatch::open(streams, watch_key, start).await {
                 Err(OpenError::Failed(status))
-                    if upstream.is_transient(&status) && began.elapsed() < LEADER_WAIT => {}
+                    if streams.upstream.is_transient(&status) && began.elapsed() < LEADER_WAIT => {}
                 opened => return opened,
             }
             time::sleep(RETRY_DELAY).await;
@@ -117,24 +101,47 @@ impl MemberWatch {
     }
 
     async fn open_once(
-        upstream: &Rc<GrpcClient>,
+        streams: &Rc<MemberStreams>,
         watch_key: &WatchKey,
         start: i64,
     ) -> Result<MemberWatch, OpenError> {
-        let stream = upstream.open(&watch_key.upstream_call()).map_err(OpenError::Failed)?;
-        let mut watch = MemberWatch { stream, header: pb::ResponseHeader::default(), start };
-        watch.send(RequestUnion::CreateRequest(WatchCreateRequest {
+        loop {
+            let watch = MemberWatch::create(streams, watch_key, start).await?;
+            if start == 0 || watch.starts_in_history() {
+                return Ok(watch);
+            }
+            drop(watch);
+
+            // A watch from a future revision would keep the member from answering the progress
+            // requests of its whole stream. Receivers skip the events before their start.
+            let mut watch = MemberWatch::create(streams, watch_key, 0).await?;
+            if watch.start <= start {
+                watch.start = start;
+                return Ok(watch);
+            }
+        }
+    }
+
+    async fn create(
+        streams: &Rc<MemberStreams>,
+        watch_key: &WatchKey,
+        start: i64,
+    ) -> Result<MemberWatch, OpenError> {
+        let stream = streams.with_room(&watch_key.headers).map_err(OpenError::Failed)?;
+        let (id, inbox) = stream.create(WatchCreateRequest {
             key: watch_key.key.clone(),
             range_end: watch_key.end.clone(),
             start_revision: start,
             prev_kv: true,
             progress_notify: true,
             ..WatchCreateRequest::default()
-        }));
+        });
+        let mut watch = MemberWatch { stream, id, inbox, header: Default::default(), start };
 
         let response = watch.next().await.map_err(OpenError::Failed)?;
         if response.canceled {
-            return Err(OpenError::Refused(Box::new(response)));
+            let refusal = WatchResponse { watch_id: NO_WATCH_ID, ..response };
+            return Err(OpenError::Refused(Box::new(refusal)));
         }
 
         watch.header = response.header.unwrap_or_default();
@@ -149,26 +156,24 @@ impl MemberWatch {
         self.start <= self.header.revision
     }
 
-    /// The member responds only if the watch has no events left in the history.
-    pub(crate) fn request_progress(&mut self) {
-        self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
-    }
-
-    fn send(&mut self, request: RequestUnion) {
-        self.stream.send(&WatchRequest { request_union: Some(request) }.encode_to_vec(), false);
+    /// The response comes once no watch of the stream has events left in the history.
+    pub(crate) fn request_progress(&self) {
+        self.stream.request_progress(self.id);
     }
 
     /// Waits for the next response. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Result<WatchResponse, Status> {
-        decode_response(self.stream.next().await?)
+    pub(crate) async fn next(&self) -> Result<WatchResponse, Status> {
+        self.inbox.next().await
     }
 
     /// Like [`next`](Self::next), but stays with a member that is avoided.
-    pub(crate) async fn next_even_if_avoided(&mut self) -> Result<WatchResponse, Status> {
-        decode_response(self.stream.next_even_if_avoided().await?)
+    pub(crate) async fn next_even_if_avoided(&self) -> Result<WatchResponse, Status> {
+        self.inbox.next_until_closed().await
     }
 }
 
-fn decode_response(message: Option<Bytes>) -> Result<WatchResponse, Status> {
-    decode(message.ok_or_else(|| Status::new(Code::Unavailable, "the member ended the watch"))?)
+impl Drop for MemberWatch {
+    fn drop(&mut self) {
+        self.stream.cancel(self.id);
+    }
 }

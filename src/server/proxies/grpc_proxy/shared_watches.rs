@@ -12,6 +12,8 @@ use std::time::Duration;
 use norn_proto::etcdserverpb::WatchResponse;
 
 use super::event_batches::event_revision;
+use super::member_stream::PROGRESS_TIMEOUT;
+use super::member_streams::MemberStreams;
 use super::member_watch::{MemberWatch, RETRY_DELAY, WatchKey};
 use super::namespace::Namespace;
 use super::watch_receiver::WatchReceiver;
@@ -21,11 +23,8 @@ use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::{select, task, time};
 
 /// How long a watch that started in the history may be silent before the member is asked whether
-/// it has caught up. Members read the history every 100 ms.
-const SYNC_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a watch that has caught up may be silent before the proxy requests progress. The
-/// response lets it be reopened past compactions. A member's own notifications are minutes apart.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// it has caught up.
+const SYNC_CHECK_INTERVAL: Duration = PROGRESS_TIMEOUT;
 /// How long the previous member of a watch gets to cover the revisions that the new member has
 /// compacted. Its clients get no events meanwhile, but the alternative is a cancellation.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,7 +52,7 @@ impl SharedWatch {
 }
 
 pub(crate) struct SharedWatches {
-    pub upstream: Rc<GrpcClient>,
+    pub streams: Rc<MemberStreams>,
     pub namespace: Namespace,
     /// The watch of each attached receiver, by the receiver's serial number.
     watch_of: RefCell<BTreeMap<u64, Rc<SharedWatch>>>,
@@ -69,7 +68,7 @@ pub(crate) struct SharedWatches {
 impl SharedWatches {
     pub(crate) fn new(upstream: Rc<GrpcClient>, namespace: Namespace) -> SharedWatches {
         SharedWatches {
-            upstream,
+            streams: Rc::new(MemberStreams::new(upstream)),
             namespace,
             watch_of: RefCell::default(),
             merge_targets: RefCell::default(),
@@ -176,7 +175,7 @@ impl SharedWatches {
         // The watch on the previous member, until its successor has delivered a response.
         let mut previous = None;
         loop {
-            let end = self.deliver_responses(shared, &mut watch, &mut previous).await;
+            let end = self.deliver_responses(shared, &watch, &mut previous).await;
             shared.is_synced.set(false);
             match end {
                 Ok(canceled) => {
@@ -185,14 +184,14 @@ impl SharedWatches {
                         self.cancel_receivers(shared, &canceled);
                     }
                 }
-                Err(status) if self.upstream.is_transient(&status) => {
+                Err(status) if self.streams.upstream.is_transient(&status) => {
                     previous = previous.or(Some(watch));
                 }
                 Err(status) => return status,
             }
 
             time::sleep(RETRY_DELAY).await;
-            let opened = MemberWatch::reopen(&self.upstream, &shared.watch_key, shared.next.get());
+            let opened = MemberWatch::reopen(&self.streams, &shared.watch_key, shared.next.get());
             watch = match opened.await {
                 Ok(watch) => watch,
                 Err(error) => return error.into_interruption(),
@@ -209,7 +208,7 @@ impl SharedWatches {
         previous: Option<MemberWatch>,
         compacted: i64,
     ) -> bool {
-        let Some(mut watch) = previous.filter(|_| compacted > shared.next.get()) else {
+        let Some(watch) = previous.filter(|_| compacted > shared.next.get()) else {
             return false;
         };
 
@@ -231,19 +230,17 @@ impl SharedWatches {
     async fn deliver_responses(
         &self,
         shared: &Rc<SharedWatch>,
-        watch: &mut MemberWatch,
+        watch: &MemberWatch,
         previous: &mut Option<MemberWatch>,
     ) -> Result<WatchResponse, Status> {
         shared.request_progress();
         loop {
-            let interval =
-                if shared.is_synced.get() { PROGRESS_INTERVAL } else { SYNC_CHECK_INTERVAL };
             // This creates its timer only when it is polled.
-            let silence = async { time::sleep(interval).await };
+            let silence = async { time::sleep(SYNC_CHECK_INTERVAL).await };
             let received = select! {
                 () = shared.progress_requested.notified() => None,
                 response = watch.next() => Some(response?),
-                () = silence => None,
+                () = silence, if !shared.is_synced.get() => None,
             };
 
             match received {

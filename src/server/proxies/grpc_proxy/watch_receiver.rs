@@ -11,14 +11,12 @@ use norn_proto::mvccpb::event::EventType;
 use prost::Message;
 
 use super::event_batches::{self, EventBatch, event_revision};
+use super::member_stream::NO_WATCH_ID;
 use super::member_watch::{MemberWatch, WatchKey};
 use super::progress::{ProgressRound, ResumeBounds};
 use super::response_queue::ResponseQueue;
 use crate::connections::reply::Status;
 use crate::platform::runtime::sync::mpsc;
-
-/// The watch ID of responses that are not about one watch: progress responses and refusals.
-pub(crate) const NO_WATCH_ID: i64 = -1;
 
 /// The client stream of a receiver.
 #[derive(Clone)]

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesOrdered;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
 use norn_knobs::Knob;
 use norn_node::Error;
 use norn_proto::etcdserverpb::watch_request::RequestUnion;
@@ -22,11 +22,13 @@ use prost::Message;
 
 use super::authorization::auth_token;
 use super::client_streams::RequestMessages;
+use super::member_stream::NO_WATCH_ID;
+use super::member_streams::StreamHeaders;
 use super::member_watch::{MemberWatch, OpenError, WatchKey};
 use super::progress::{ProgressRound, ROUNDS_MAX, common_revision};
 use super::response_queue::ResponseQueue;
 use super::shared_watches::SharedWatches;
-use super::watch_receiver::{NO_WATCH_ID, ReceiverOutput, WatchReceiver};
+use super::watch_receiver::{ReceiverOutput, WatchReceiver};
 use crate::client_api::grpc::HAS_LEADER;
 use crate::client_api::grpc::streams::decode;
 use crate::connections::reply::{Body, Status};
@@ -52,8 +54,10 @@ pub(crate) fn serve(
     ResponseQueue::serve(|responses| {
         let stream = WatchStream {
             watches,
-            token: auth_token(headers),
-            needs_leader: headers.get(HAS_LEADER).is_some_and(|value| value == "true"),
+            headers: StreamHeaders {
+                token: auth_token(headers),
+                needs_leader: headers.get(HAS_LEADER).is_some_and(|value| value == "true"),
+            },
             out: ReceiverOutput { responses, paused: paused_sender },
             receivers: BTreeMap::new(),
             steps: FuturesOrdered::new(),
@@ -75,8 +79,7 @@ enum Step {
 
 struct WatchStream {
     watches: Rc<SharedWatches>,
-    token: Option<HeaderValue>,
-    needs_leader: bool,
+    headers: StreamHeaders,
     out: ReceiverOutput,
     receivers: BTreeMap<i64, Rc<WatchReceiver>>,
     steps: FuturesOrdered<LocalBoxFuture<'static, Step>>,
@@ -162,14 +165,13 @@ impl WatchStream {
         let mut watch_key = WatchKey {
             key: Bytes::copy_from_slice(key),
             end: Bytes::copy_from_slice(&request.range_end),
-            token: self.token.clone(),
-            needs_leader: self.needs_leader,
+            headers: self.headers.clone(),
         };
         self.watches.namespace.prefix_range(&mut watch_key.key, &mut watch_key.end);
 
-        let upstream = Rc::clone(&self.watches.upstream);
+        let streams = Rc::clone(&self.watches.streams);
         self.steps.push_back(Box::pin(async move {
-            let opened = MemberWatch::open(&upstream, &watch_key, request.start_revision).await;
+            let opened = MemberWatch::open(&streams, &watch_key, request.start_revision).await;
             Step::Create(watch_key, Box::new(request), opened)
         }));
     }
@@ -179,10 +181,10 @@ impl WatchStream {
         let paused = self.receivers.get(&id).filter(|receiver| receiver.take_paused());
         let Some(receiver) = paused.cloned() else { return };
 
-        let upstream = Rc::clone(&self.watches.upstream);
+        let streams = Rc::clone(&self.watches.streams);
         self.steps.push_back(Box::pin(async move {
             let start = receiver.next_revision();
-            let opened = MemberWatch::reopen(&upstream, &receiver.watch_key, start).await;
+            let opened = MemberWatch::reopen(&streams, &receiver.watch_key, start).await;
             Step::Resume(receiver, opened)
         }));
     }
