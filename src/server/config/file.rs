@@ -369,11 +369,10 @@ fn set_flag(
             }
             return Ok(());
         }
-        (Value::Array(parts), _) if flag.name == "max-keys-per-prefix" => {
-            let Some(items) = parts.iter().map(Value::as_str).collect::<Option<Vec<_>>>() else {
-                return wrong(kind_of(value).to_owned());
-            };
-            items.join(",")
+        (Value::Array(_) | Value::Object(_), _) if flag.name == "max-keys-per-prefix" => {
+            super::key_limits::from_list(value).map_err(|error| {
+                ConfigFileError::Verify(format!("{} in the configuration file: {error}", flag.name))
+            })?
         }
         (other, _) if LISTS.contains(&flag.name) => return wrong(kind_of(other).to_owned()),
         (Value::Bool(is_on), FlagKind::Bool) => is_on.to_string(),
@@ -616,6 +615,14 @@ quota-backend-bytes: 0
         let values = read("max-keys-per-prefix:\n  - /a/=1\n  - /b/*/=2\n").unwrap();
 
         assert_eq!(values.text("max-keys-per-prefix"), "/a/=1,/b/*/=2");
+
+        let values = read("max-keys-per-prefix:\n  - /b/*/: 2\n  - /a/: '1'\n").unwrap();
+        assert_eq!(values.text("max-keys-per-prefix"), "/b/*/=2,/a/=1");
+
+        for unordered in ["{/a/: 1, /b/: 2}", "[{/a/: 1, /b/: 2}]", "[7]"] {
+            let error = verify_error(&format!("max-keys-per-prefix: {unordered}"));
+            assert!(error.contains("one limit in each item"), "{error}");
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(in crate::config) enum ValueError {
     #[error(transparent)]
     Budget(#[from] BudgetError),
     #[error(transparent)]
-    KeyLimit(#[from] norn_node::ParseKeyLimitError),
+    KeyLimit(#[from] key_limits::KeyLimitError),
     #[error(transparent)]
     Gates(#[from] GateError),
     #[error(transparent)]
