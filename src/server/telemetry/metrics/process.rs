@@ -30,7 +30,7 @@ pub(super) fn write(page: &mut MetricsPage) {
         limit(rustix::process::Resource::As),
     );
 
-    let fds = std::fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count()) as f64;
+    let fds = open_descriptors().unwrap_or(0) as f64;
     page.gauge("process_open_fds", "Number of open file descriptors.", fds);
     page.gauge("os_fd_used", "The number of used file descriptors.", fds);
     let fds_max = limit(rustix::process::Resource::Nofile);
@@ -66,6 +66,17 @@ pub(super) fn write(page: &mut MetricsPage) {
         "Number of bytes sent by the process over the network.",
     )
     .sample(&[], sent);
+}
+
+/// Since Linux 6.2, the size of the directory is the count. Before, it is 0, and the directory must
+/// be listed, which takes time for each connection.
+fn open_descriptors() -> std::io::Result<u64> {
+    const DIRECTORY: &str = "/proc/self/fd";
+
+    match std::fs::metadata(DIRECTORY)?.len() {
+        0 => Ok(std::fs::read_dir(DIRECTORY)?.count() as u64),
+        count => Ok(count),
+    }
 }
 
 /// The boot time in Unix seconds.
