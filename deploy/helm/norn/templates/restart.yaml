@@ -4,16 +4,16 @@ whose members are all down, such as one that was installed with a wrong tag.
 
 Helm deletes the object that has a hook's name before it creates the hook, and deletes the hook afterwards. These hooks do nothing else:
 they remove the StatefulSet with its pods, and the upgrade creates it again. That needs neither an image nor access to the API for a pod.
+
+Helm 4 gives hooks and templates to a post-renderer together, and Kustomize refuses two objects with one name. So the StatefulSet is the only
+item of a list that has another name. Kubernetes' libraries treat every object with `items` as a list, and Kustomize only a kind that ends
+with `List`.
 */}}
-{{- $rollout := include "norn.rollout" . | fromJson }}
-{{- if $rollout.restartsAll }}
+{{- define "norn.emptyStatefulSet" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "norn.metadata" (list . "") | nindent 2 }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   replicas: 0
   serviceName: {{ include "norn.name" . }}-headless
@@ -26,6 +26,18 @@ spec:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: "1"}}}
   {{- end }}
+{{- end }}
+{{- $rollout := include "norn.rollout" . | fromJson }}
+{{- if $rollout.restartsAll }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "norn.metadata" (list . "-restart") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+items:
+  - {{- include "norn.emptyStatefulSet" . | nindent 4 }}
 {{- end }}
 {{- /*
 A claim with a wrong class or size would stay pending, also after `helm uninstall`. Only one that a StatefulSet of this cluster has created,
