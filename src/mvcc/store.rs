@@ -154,8 +154,8 @@ impl Store {
         store
     }
 
-    /// Tells a store from [`Store::restore`] every live key that has a lease. Reads with `keys_only`
-    /// at the current revision and later ones then need no records.
+    /// Tells a store from [`Store::restore`] every live key that has a lease. Reads with
+    /// `keys_only` at the current revision and later ones then need no records.
     pub fn restore_leases<'k>(&mut self, attached: impl IntoIterator<Item = (&'k [u8], i64)>) {
         let of_last_put = |(key, lease)| Some((self.index.live(key)?.modified, lease));
         let leases = attached.into_iter().filter_map(of_last_put).collect();
@@ -631,3 +631,5 @@ impl WriteTxn<'_> {
 
 #[cfg(test)]
 mod compaction_tests;
+#[cfg(test)]
+mod lease_tests;

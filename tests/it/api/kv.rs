@@ -199,7 +199,7 @@ async fn keys_only_shows_the_leases_of_each_revision_also_after_a_restart() {
     }
 
     // etcd 3.7 has lost the leases, which 3.5 and 3.6 return.
-    let lease = if norn_tests::server_is_etcd() { 0 } else { 7 };
+    let lease = if norn_tests::command::server_is_etcd() { 0 } else { 7 };
     let listed_leases = async |client: &Client, revision| -> Vec<i64> {
         let request = RangeRequest { keys_only: true, revision, ..all() };
         client.range(request).await.unwrap().kvs.iter().map(|kv| kv.lease).collect()
