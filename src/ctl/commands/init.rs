@@ -1,10 +1,13 @@
 //! `init`: makes members that wait with empty data directories bootstrap a new cluster.
 
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use norn_client::{EtcdError, method};
 use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_go as go;
+use norn_proto::etcdserverpb as pb;
 
 use super::http_connection::Connection;
 use crate::connect::Config;
@@ -69,7 +72,7 @@ pub(super) async fn init(context: &Context) -> CommandResult {
 
 /// Fails if a member belongs to a cluster, before any is permitted to bootstrap one.
 async fn check_not_initialized(config: &Config) -> CommandResult {
-    let queries = config.endpoints.iter().map(|url| exchange(config, url, "GET", INIT_PATH, ""));
+    let queries = config.endpoints.iter().map(|endpoint| ask(config, endpoint, "GET", ""));
 
     for (endpoint, response) in config.endpoints.iter().zip(join_all(queries).await) {
         if matches!(response, Ok((409, _))) {
@@ -86,7 +89,7 @@ async fn request(config: &Config, endpoint: &str) -> Response {
     // The text comes from a server, and a terminal would interpret its control characters.
     let printable = |text: String| text.trim().replace(char::is_control, " ");
 
-    match exchange(config, endpoint, "POST", INIT_PATH, &body).await {
+    match ask(config, endpoint, "POST", &body).await {
         Ok((409, _)) => Response::Initialized,
         Ok((401, reason)) => Response::Refused(printable(reason)),
         Ok((404, _)) => {
@@ -97,8 +100,45 @@ async fn request(config: &Config, endpoint: &str) -> Response {
     }
 }
 
+/// Sends a request to [`INIT_PATH`]. With `--listen-client-http-urls`, a member's client URLs serve
+/// that only while it waits, and only gRPC once it belongs to a cluster.
+async fn ask(
+    config: &Config,
+    endpoint: &str,
+    method: &str,
+    body: &str,
+) -> std::io::Result<(u16, String)> {
+    let response = exchange(config, endpoint, method, INIT_PATH, body).await;
+
+    let is_rejected = response.as_ref().is_err_and(|error| error.kind() != ErrorKind::TimedOut);
+    let serializable = true;
+    if is_rejected && serves_reads(config, endpoint, serializable).await {
+        return Ok((409, String::new()));
+    }
+    response
+}
+
 async fn is_ready(config: &Config, endpoint: &str) -> bool {
-    matches!(exchange(config, endpoint, "GET", "/readyz", "").await, Ok((200, _)))
+    match exchange(config, endpoint, "GET", "/readyz", "").await {
+        Ok((status, _)) => status == 200,
+        Err(_) => serves_reads(config, endpoint, false).await,
+    }
+}
+
+/// Whether the endpoint responds to a gRPC read, even if only to demand a login.
+async fn serves_reads(config: &Config, endpoint: &str, serializable: bool) -> bool {
+    let endpoints = vec![endpoint.to_owned()];
+    let anonymous = Config { endpoints, user: None, token: String::new(), ..config.clone() };
+    let options = anonymous.options().wait_for_ready_timeout(Duration::ZERO);
+    let Ok(client) = options.timeout(Some(REQUEST_TIMEOUT)).client() else { return false };
+
+    let request = pb::RangeRequest { key: "health".into(), serializable, ..Default::default() };
+    match client.call(&method::RANGE, &request).await {
+        Ok(_) => true,
+        Err(error) => {
+            matches!(error.etcd_error(), Some(EtcdError::UserEmpty | EtcdError::PermissionDenied))
+        }
+    }
 }
 
 async fn exchange(

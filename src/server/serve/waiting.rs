@@ -69,7 +69,9 @@ pub(super) async fn serve<'a>(
 
     let serve_listener = async |context: &ListenerContext| {
         let acceptor = match (&context.tls, context.serves) {
-            (Some(_), ListenerKind::GrpcAndHttp) => for_probes.as_ref().or(context.tls.as_ref()),
+            (Some(_), ListenerKind::GrpcAndHttp | ListenerKind::GrpcOnly) => {
+                for_probes.as_ref().or(context.tls.as_ref())
+            }
             (own, _) => own.as_ref(),
         };
         let serve_accepted = |accepted| async move {

@@ -1,8 +1,12 @@
 //! `nornctl init`, and the one configuration that a cluster keeps for its whole life.
 
+use std::process::Command;
 use std::time::Duration;
 
 use norn_membership::Remedy;
+use norn_tests::command::{nornctl_path, run};
+use norn_tests::port::Port;
+use norn_tests::{Server, ServerSetup};
 
 use super::site::{Mode, Site};
 
@@ -47,4 +51,30 @@ fn same_configuration_without_volumes_starts_no_cluster() {
         host.mount(volume);
     }
     site.assert_whole();
+}
+
+#[test]
+fn init_works_at_a_url_that_serves_only_grpc() {
+    for scheme in ["http", "https"] {
+        let http_port = Port::reserve().unwrap();
+        let mut server = Server::prepare(ServerSetup::default());
+        let url = format!("{scheme}://{}", server.client_address());
+
+        server.setup.flags = vec![
+            format!("--listen-client-urls={url}"),
+            format!("--advertise-client-urls={url}"),
+            format!("--listen-client-http-urls={}", http_port.url()),
+            "--auto-tls".to_owned(),
+            "--initial-cluster-state=join".to_owned(),
+        ];
+        server.launch();
+
+        let mut init = Command::new(nornctl_path());
+        init.args(["init", "--insecure-skip-tls-verify", "--endpoints", &url]);
+        let limit = Duration::from_secs(60);
+        assert_eq!(run(&mut init, limit).ok().trim(), "The cluster is running.", "{scheme}");
+
+        let again = run(&mut init, limit);
+        assert!(again.stderr.contains("already belongs to a cluster"), "{again:#?}");
+    }
 }
