@@ -36,7 +36,7 @@ pub(crate) enum Command {
     Replay,
     /// --seed N or FILE, and --out PAGE.html: write a run's timeline as an HTML page
     Report,
-    /// rerun the regression seeds of --file
+    /// rerun the regression seeds of --file. With --plant: rerun that mutant's case with its bug
     Bugs,
     /// mutation testing: every mutant, or that of --plant, must be detected. With a FILE: replace
     /// its regression cases that no longer fail with their mutant
@@ -318,7 +318,7 @@ impl Args {
     fn ignored_case_flag(&self) -> Option<&'static str> {
         let has_file = self.file().is_some();
         let honoured: &[&str] = match self.command() {
-            Command::Bugs => &["--tier"],
+            Command::Bugs => &["--tier", "--plant"],
             Command::Mutants if has_file => &["--tier", "--plant"],
             Command::Mutants | Command::Flight => &["--plant"],
             _ if has_file => &[],
@@ -362,13 +362,22 @@ impl Args {
         if cases.is_empty() { Err("no seeds to run".to_owned()) } else { Ok(cases) }
     }
 
-    /// The cases of `--file`. With `--tier`, only those of that tier.
+    /// The cases of `--file`. With `--tier`, only those of that tier. With `--plant`, only those of
+    /// that mutant, which stays enabled so that they show its bug.
     fn regression_cases(&self) -> Result<Vec<Case>, String> {
         let file = self.seed_file.as_deref().unwrap_or("sim/seeds.txt");
         let text = norn_go::text::read_file(file).map_err(|error| format!("{file}: {error}"))?;
 
         let mut cases = parse_seed_file(&text)?;
         cases.retain(|case| self.selects_tier_of(case));
+
+        if let Some(name) = self.mutant() {
+            cases.retain(|case| case.mutant.as_deref() == Some(name));
+            if cases.is_empty() {
+                return Err(format!("{file}: no case has @plant={name}; use mutants --plant"));
+            }
+            return Ok(cases);
+        }
 
         // Regression cases must pass, so they run without their mutants.
         Ok(cases.into_iter().map(|case| Case { mutant: None, ..case }).collect())
@@ -392,6 +401,9 @@ fn parse_shard(text: &str) -> Result<(usize, usize), &'static str> {
 mod tests {
     use super::*;
     use crate::run_plan::case::Tier;
+
+    /// Cargo runs the tests in the package's directory.
+    const SEED_FILE: &str = "seeds.txt";
 
     fn parsed(line: &str) -> Result<Args, clap::Error> {
         Args::read(format!("norn-sim {line}").split_whitespace().map(str::to_owned))
@@ -487,6 +499,28 @@ mod tests {
         assert!(is_selected("mutants seeds.txt"));
         assert!(is_selected("mutants seeds.txt --tier cluster"));
         assert!(!is_selected("mutants seeds.txt --tier core"));
+    }
+
+    #[test]
+    fn regression_case_keeps_its_mutant_only_on_request() {
+        let all = parsed(&format!("bugs --file {SEED_FILE}")).unwrap();
+        assert!(all.cases.iter().all(|case| case.mutant.is_none()));
+
+        let error = parsed(&format!("bugs --file {SEED_FILE} --plant Unknown")).unwrap_err();
+        assert!(error.to_string().contains("no case has @plant=Unknown"), "{error}");
+    }
+
+    #[test]
+    fn every_bug_of_the_manual_has_a_regression_case() {
+        let page = include_str!("../../docs/internals/simulator/bugs.md");
+        let commands = page.split("`cargo sim bugs --plant ").skip(1);
+        let names: Vec<&str> = commands.filter_map(|rest| rest.split('`').next()).collect();
+        assert_eq!(names.len(), 10, "{names:?}");
+
+        for name in names {
+            let args = parsed(&format!("bugs --file {SEED_FILE} --plant {name}")).unwrap();
+            assert!(args.cases.iter().all(|case| case.mutant.as_deref() == Some(name)), "{name}");
+        }
     }
 
     #[test]
