@@ -7,5 +7,6 @@ pub(crate) mod help_examples;
 pub(crate) mod manual;
 pub(crate) mod pages;
 pub(crate) mod production_clients;
+mod references;
 mod replicated_service;
 mod rust_blocks;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use norn_tests::command::{nornbackup_path, nornctl_path, nornutl_path, run, server_path};
 use regex::Regex;
 
-fn help(program: &Path, args: &[String]) -> String {
+pub(super) fn help(program: &Path, args: &[String]) -> String {
     run(Command::new(program).args(args).arg("--help"), Duration::from_secs(30)).ok()
 }
 
@@ -17,7 +17,7 @@ fn sections(help: &str) -> impl Iterator<Item = (&str, &str)> {
     help.split("\n\n").filter_map(|section| section.split_once('\n'))
 }
 
-fn subcommands(help: &str) -> impl Iterator<Item = &str> {
+pub(super) fn subcommands(help: &str) -> impl Iterator<Item = &str> {
     let lists = sections(help).filter(|(title, _)| title.to_lowercase().contains("commands"));
     lists.flat_map(|(_, rows)| rows.lines()).filter_map(|row| row.split_whitespace().next())
 }

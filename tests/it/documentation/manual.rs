@@ -11,18 +11,18 @@ use norn_tests::command::{
     etcdctl, nornbackup_path, nornctl_path, run, server_is_etcd, server_path,
 };
 use norn_tests::http::get;
-use norn_tests::page::{Page, read as read_doc};
+use norn_tests::page::{Page, Terminal, read as read_doc};
 use norn_tests::pb::alarm_request::AlarmAction;
 use norn_tests::pb::{AlarmRequest, AlarmType};
 use norn_tests::poll::within;
 use norn_tests::port::Port;
-use norn_tests::{Server, ServerSetup, req};
+use norn_tests::{Cluster, Server, ServerSetup, req};
 use regex::Regex;
 
 /// Timeout for a recipe, on a machine that is busy with other tests.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn docs_dir() -> PathBuf {
+pub(super) fn docs_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")
 }
 
@@ -90,42 +90,6 @@ fn every_recipe_is_tested() {
         .collect();
     let tried = WITH_ONE_SERVER.iter().chain([&WITH_A_CLUSTER]);
     assert_eq!(files, tried.map(|script| (*script).to_owned()).collect());
-}
-
-/// The text of docs/reference/flags.md, generated from `nornd --help`.
-fn flags_page() -> String {
-    let help = run(Command::new(server_path()).arg("--help"), TIMEOUT).ok();
-    let (_, flags) = help.split_once("\nFlags:\n").expect("the flags");
-    let mut page = "# Flags\n\nGenerated from `nornd --help`. [Configuration](configuration.md) explains the common flags.\n\n\
-                    | flag | default | meaning |\n|---|---|---|\n"
-        .to_owned();
-    let mut lines = flags.lines();
-    while let Some(line) = lines.next() {
-        let Some((flag, default)) = line.trim().split_once(' ') else { continue };
-        let default = match default.trim_matches('\'') {
-            "" => String::new(),
-            text => format!("`{text}`"),
-        };
-        let meaning = lines.next().unwrap_or_default().trim();
-        page += &format!("| `{flag}` | {default} | {meaning} |\n");
-    }
-    page
-}
-
-/// With `NORN_WRITE_DOCS=1`, this test writes the page.
-#[test]
-fn flags_page_is_up_to_date() {
-    if server_is_etcd() {
-        return;
-    }
-    let page = flags_page();
-    if std::env::var_os("NORN_WRITE_DOCS").is_some() {
-        fs::write(docs_dir().join("reference/flags.md"), &page).expect("the page is written");
-    }
-    assert!(
-        read_doc("reference/flags.md") == page,
-        "docs/reference/flags.md is out of date: run this test with NORN_WRITE_DOCS=1"
-    );
 }
 
 /// Names of the metrics in a query: all words that are not a function, label or keyword.
@@ -199,6 +163,61 @@ fn exported_metrics(addresses: &[String]) -> BTreeSet<String> {
     names
 }
 
+/// A cluster and its backup, set up so that they serve every metric.
+pub(super) struct MonitoredCluster {
+    /// The addresses of the members' metrics, followed by that of the backup's.
+    pub(super) addresses: Vec<String>,
+    // Fields are dropped in this order, so the programs stop before their directories are removed.
+    _backup: Terminal,
+    _cluster: Cluster,
+    _page: Page,
+    _certificates: tempfile::TempDir,
+}
+
+impl MonitoredCluster {
+    pub(super) async fn start(members: usize) -> MonitoredCluster {
+        // Some metrics need TLS, an audit log or a limit on keys.
+        let dir = tempfile::tempdir().expect("a directory");
+        let pair = norn_tests::authority::TestCa::new(dir.path(), "ca").issue("member");
+        let setup = ServerSetup::default()
+            .flag("--audit-log=/dev/null")
+            .flag("--max-keys-per-prefix=a=1")
+            .flag(format!("--peer-cert-file={}", pair.cert))
+            .flag(format!("--peer-key-file={}", pair.key))
+            .flag(format!("--peer-trusted-ca-file={}", dir.path().join("ca.crt").display()));
+        let mut cluster = crate::security::tls::prepare_tls_peers(members, &setup);
+        crate::security::tls::start_all(&mut cluster);
+
+        // Others appear only after the first event that they count.
+        let leader = cluster.leader().await;
+        let client = cluster.servers[leader].client();
+        client.put(req::put("a", "1")).await.expect("a put");
+        let action = AlarmAction::Activate.into();
+        let alarm = AlarmRequest { action, member_id: 1, alarm: AlarmType::Nospace.into() };
+        client.alarm(alarm).await.expect("an alarm");
+
+        let mut addresses: Vec<String> =
+            cluster.servers.iter().map(Server::client_address).collect();
+        let mut page = Page::open("reference/continuous-backup.md");
+        page.install("nornbackup", nornbackup_path());
+        let metrics = page.replace_address("METRICS");
+        let member = &addresses[0];
+        let follow =
+            format!("nornbackup follow backup --listen-metrics METRICS --endpoints {member}");
+        let backup = page.spawn(&follow);
+        backup.wait_for("following");
+        addresses.push(metrics);
+
+        MonitoredCluster {
+            addresses,
+            _backup: backup,
+            _cluster: cluster,
+            _page: page,
+            _certificates: dir,
+        }
+    }
+}
+
 #[tokio::test]
 async fn alerts_and_dashboard_read_metrics_that_exist() {
     let alerts = alert_queries();
@@ -210,37 +229,12 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
     // Prometheus records this one itself.
     read.remove("up");
 
-    // Some metrics appear only after the first event that they count: another member, requests, an
-    // alarm. Others need TLS, an audit log or a limit on keys.
-    let dir = tempfile::tempdir().expect("a directory");
-    let pair = norn_tests::authority::TestCa::new(dir.path(), "ca").issue("member");
-    let setup = ServerSetup::default()
-        .flag("--audit-log=/dev/null")
-        .flag("--max-keys-per-prefix=a=1")
-        .flag(format!("--peer-cert-file={}", pair.cert))
-        .flag(format!("--peer-key-file={}", pair.key))
-        .flag(format!("--peer-trusted-ca-file={}", dir.path().join("ca.crt").display()));
-    let mut cluster = crate::security::tls::prepare_tls_peers(3, &setup);
-    crate::security::tls::start_all(&mut cluster);
-    let leader = cluster.leader().await;
-    let client = cluster.servers[leader].client();
-    client.put(req::put("a", "1")).await.expect("a put");
-    let action = AlarmAction::Activate.into();
-    let alarm = AlarmRequest { action, member_id: 1, alarm: AlarmType::Nospace.into() };
-    client.alarm(alarm).await.expect("an alarm");
-    let mut addresses: Vec<String> = cluster.servers.iter().map(Server::client_address).collect();
-    let mut page = Page::open("reference/continuous-backup.md");
-    page.install("nornbackup", nornbackup_path());
-    let metrics = page.replace_address("METRICS");
-    let follow =
-        format!("nornbackup follow backup --listen-metrics METRICS --endpoints {}", addresses[0]);
-    let backup = page.spawn(&follow);
-    backup.wait_for("following");
-    addresses.push(metrics);
+    let monitored = MonitoredCluster::start(3).await;
+
     // Round trips between members are measured only every few seconds.
     let mut missing = Vec::new();
     let found = within(Duration::from_secs(60), || {
-        let shown = exported_metrics(&addresses);
+        let shown = exported_metrics(&monitored.addresses);
         missing = read.difference(&shown).cloned().collect();
         missing.is_empty().then_some(())
     });
