@@ -1,4 +1,5 @@
-//! docs/reference/guarantees.md covers every RPC and flag, and names only checks that exist.
+//! docs/reference/guarantees.md covers every RPC, and names only checks that exist. `flag_checks.md`
+//! covers every flag.
 
 use std::fs;
 use std::path::Path;
@@ -30,18 +31,27 @@ fn rust_sources(dir: &Path) -> String {
 }
 
 #[test]
-fn every_rpc_and_flag_is_listed() {
+fn every_rpc_is_listed() {
     let pool = DescriptorPool::decode(norn_proto::DESCRIPTORS).expect("valid descriptors");
     let mut names = Vec::new();
     for service in pool.services().filter(|service| !service.full_name().starts_with("grpc.")) {
         names.extend(service.methods().map(|method| method.name().to_owned()));
     }
-    let flags = read("reference/flags.md");
-    let effective: Vec<&str> = flags.lines().filter(|row| !row.contains("No effect")).collect();
-    names.extend(captures(r"(?m)^\| `(--[a-z-]+)`", &effective.join("\n")));
+
     let page = read(PAGE);
     names.retain(|name| !page.contains(&format!("`{name}`")));
     assert!(names.is_empty(), "missing in docs/{PAGE}: {names:?}");
+}
+
+#[test]
+fn every_flag_has_a_check() {
+    let flags = read("reference/flags.md");
+    let effective: Vec<&str> = flags.lines().filter(|row| !row.contains("No effect")).collect();
+    let mut names = captures(r"(?m)^\| `(--[a-z-]+)`", &effective.join("\n"));
+
+    let checks = include_str!("flag_checks.md");
+    names.retain(|name| !checks.contains(&format!("`{name}`")));
+    assert!(names.is_empty(), "missing in flag_checks.md: {names:?}");
 }
 
 #[test]
