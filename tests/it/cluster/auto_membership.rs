@@ -330,7 +330,7 @@ fn cluster_page() {
         page.take("mkdir -p cluster"),
         page.take("pkill"),
         page.take("members=$members"),
-        format!("until {}do :; done\n", page.take("id=")),
+        page.take("id="),
         "echo 'the page is done'; wait".to_owned(),
     ];
     page.spawn(&script.concat()).wait_for("the page is done");
