@@ -80,6 +80,24 @@ fn rare_condition(trailer: u32, expected: u32) {
     sometimes!("a snapshot's checksum differs at its receiver", trailer != expected);
 }
 
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Counter(u64);
+
+impl norn_service::Service for Counter {
+    type Command = u64;
+    type Output = ();
+    type Query = ();
+    type Answer = u64;
+
+    fn apply(&mut self, amount: u64, _now: std::time::Duration) {
+        self.0 = self.0.saturating_add(amount);
+    }
+
+    fn query(&self, _query: ()) -> u64 {
+        self.0
+    }
+}
+
 async fn service_with_tls<Ledger: norn_service::Service>() -> Result {
     use norn_service::{Client, Config, Server};
 
