@@ -2,7 +2,7 @@
 //!
 //! Two verifiers that decode the same bytes differently can be made to disagree about a name or a
 //! constraint. `x509-parser` overlooks wrong tags and skips malformed fields, and the `der` crate
-//! rejects certificates that Go accepts, so neither reads the certificates of a chain.
+//! rejects certificates that Go accepts, so neither reads certificates here.
 //!
 //! The reader neither recurses nor allocates. Every function returns `None` for malformed input.
 
