@@ -1,5 +1,5 @@
-//! docs/reference/guarantees.md covers every RPC, and names only checks that exist. `flag_checks.md`
-//! covers every flag.
+//! docs/reference/guarantees.md covers every RPC, and names only checks that exist.
+//! `flag_checks.md` covers every flag.
 
 use std::fs;
 use std::path::Path;
