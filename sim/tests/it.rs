@@ -134,8 +134,8 @@ fn resuming_from_an_image_gives_the_same_trace() {
     let mut images = 0;
     for seed in 0..8 {
         // An image does not include the cache, so the disk reads differ and disk faults would hit
-        // at other times.
-        let options = cluster_options(seed, Profile::Storm, None);
+        // at other times. A run with reductions would draw its faults from the seed again.
+        let options = Options::draw(seed, Profile::Storm, None);
         let options = Options {
             unreadable_every_us: 0,
             rot_every_us: 0,
