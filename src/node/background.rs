@@ -175,12 +175,16 @@ impl BackgroundTasks {
             || images.wants_checkpoint(turn, state)
             || (log.work.rewrites_wal && checkpoints.to_record.is_none());
         if !checkpoints.is_saving {
-            let is_due = checkpoints.is_due(turn, state, is_wanted);
+            if !checkpoints.is_due(turn, state, is_wanted) {
+                checkpoints.stop_waiting();
+                return;
+            }
+
             let is_urgent = checkpoints.is_wanted
                 || log.work.rewrites_wal
                 || self.reclaim.waiting_count() > 0
                 || self.reclaim.is_tight(turn, state);
-            if !checkpoints.may_begin(turn, &log.raft, is_due, is_urgent) {
+            if !checkpoints.may_begin(turn, &log.raft, state, is_urgent) {
                 return;
             }
         }

@@ -38,15 +38,31 @@ const LIVE_PER_REMOVED_REVISION: u64 = 8;
 /// The voters' checkpoints begin within this time, or within the interval between two checkpoints.
 const STAGGER_MS_MAX: u64 = 1_000;
 
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Progress {
+    applied: Index,
+    /// `RevisionLog::appended_bytes`.
+    appended: u64,
+    time: Time,
+}
+
+impl Progress {
+    fn now<R: Reader>(turn: &Turn, state: &State<R>) -> Progress {
+        let appended = state.backend.log.appended_bytes();
+
+        Progress { applied: state.applied, appended, time: turn.now }
+    }
+}
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Checkpoints {
     /// Applied index of the last checkpoint.
     index: Index,
-    /// `RevisionLog::appended_bytes` at the last checkpoint.
-    appended: u64,
-    taken_at: Time,
-    /// Since when the next checkpoint has waited for those of other voters.
-    due_since: Option<Time>,
+    /// The point from which the next checkpoint's period counts. A wait for other voters is not
+    /// part of the last period, or their checkpoints would drift into each other.
+    period_start: Progress,
+    /// The point at which the next checkpoint began to wait for those of other voters.
+    waits_since: Option<Progress>,
     /// Whether a checkpoint write is in flight.
     pub(crate) is_writing: bool,
     /// Whether a checkpoint is due and the revision log's `.live` files are being written for it,
@@ -62,7 +78,9 @@ pub(crate) struct Checkpoints {
 impl Checkpoints {
     /// Starts from a checkpoint at `index`, the applied index that is durable in the revision log.
     pub(crate) fn new(index: Index) -> Checkpoints {
-        Checkpoints { index, ..Checkpoints::default() }
+        let period_start = Progress { applied: index, ..Progress::default() };
+
+        Checkpoints { index, period_start, ..Checkpoints::default() }
     }
 
     /// Applied index of the last checkpoint.
@@ -73,7 +91,8 @@ impl Checkpoints {
     /// Resets after the state was replaced by a snapshot, which is already durable.
     pub(crate) fn on_state_replaced(&mut self, index: Index, appended: u64) {
         self.index = index;
-        self.appended = appended;
+        self.period_start = Progress { applied: index, appended, ..self.period_start };
+        self.waits_since = None;
         self.is_saving = false;
 
         // Recorded after the snapshot, it would send the next start back to before the gap.
@@ -84,8 +103,9 @@ impl Checkpoints {
     /// one.
     pub(super) fn is_due<R: Reader>(&self, turn: &Turn, state: &State<R>, is_wanted: bool) -> bool {
         let log = &state.backend.log;
-        assert!(log.appended_bytes() >= self.appended, "fewer than {} bytes", self.appended);
-        let appended = log.appended_bytes() - self.appended;
+        let start = self.period_start;
+        assert!(log.appended_bytes() >= start.appended, "fewer than {} bytes", start.appended);
+        let appended = log.appended_bytes() - start.appended;
 
         // A compaction marks records dead in all segments, and pauses while a checkpoint rewrites
         // their `.live` files. With a checkpoint every second, a large compaction would barely
@@ -99,10 +119,10 @@ impl Checkpoints {
             }
         }
 
-        let entries = state.applied.since(self.index);
+        let has_new_entries = state.applied > self.index;
+        let entries = if has_new_entries { state.applied.since(start.applied) } else { 0 };
         let count = turn.config.snapshot_count;
-        let has_interval_passed =
-            turn.now.since(self.taken_at) >= turn.config.checkpoint_interval_ms;
+        let has_interval_passed = turn.now.since(start.time) >= turn.config.checkpoint_interval_ms;
         let is_worth_it = has_interval_passed && appended >= log.checkpoint_bytes();
 
         let removed_min =
@@ -118,28 +138,30 @@ impl Checkpoints {
         is_due && state.applied > Index::ZERO
     }
 
-    /// Whether a checkpoint may begin now. It becomes due on all members at once, because they apply
-    /// the same entries and compactions. While clients are active, each voter therefore waits
-    /// according to its rank, so that the others form a quorum that is not delayed.
-    pub(super) fn may_begin(
+    /// Whether a checkpoint that is due may begin. It becomes due on all members at once, because
+    /// they apply the same entries and compactions. While clients are active, each voter therefore
+    /// waits according to its rank, so that the others form a quorum that is not delayed.
+    pub(super) fn may_begin<R: Reader>(
         &mut self,
         turn: &Turn,
         raft: &RawNode,
-        is_due: bool,
+        state: &State<R>,
         is_urgent: bool,
     ) -> bool {
-        let since = self.due_since.take().unwrap_or(turn.now);
-        if !is_due {
-            return false;
-        }
-
         let voters = raft.membership().voters.incoming.len().max(1) as u64;
         let window_ms = turn.config.checkpoint_interval_ms.min(STAGGER_MS_MAX);
         let delay_ms = window_ms / voters * voter_rank(raft);
+        if delay_ms == 0 || is_urgent || !turn.has_recent_requests() {
+            return true;
+        }
 
-        let waits = !is_urgent && turn.has_recent_requests() && turn.now.since(since) < delay_ms;
-        self.due_since = waits.then_some(since);
-        !waits
+        let since = self.waits_since.get_or_insert_with(|| Progress::now(turn, state));
+        turn.now.since(since.time) >= delay_ms
+    }
+
+    /// Forgets the wait of a checkpoint that a compaction has postponed.
+    pub(super) fn stop_waiting(&mut self) {
+        self.waits_since = None;
     }
 
     /// When the next chunk of the `.live` files may be written. `None` if there is none or it is
@@ -196,8 +218,7 @@ impl Checkpoints {
         self.is_writing = true;
         self.is_wanted = false;
         self.index = index;
-        self.appended = state.backend.log.appended_bytes();
-        self.taken_at = turn.now;
+        self.period_start = self.waits_since.take().unwrap_or(Progress::now(turn, state));
 
         let conf_state = codec::encode_conf_state(&conf_state);
         let snapshot = WalSnapshot { index: index.0, term: term.0, conf_state };

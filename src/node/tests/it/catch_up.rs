@@ -206,7 +206,11 @@ fn damaged_segment_costs_a_second_snapshot() {
 #[test]
 fn absent_member_is_served_up_to_a_quarter_of_the_database() {
     for (missed, snapshots) in [(60, 0), (250, 1)] {
-        let (mut world, leader, followers) = cluster(3, small_log);
+        // No time passes, so the leader's checkpoints must not wait for those of the others.
+        let (mut world, leader, followers) = cluster(3, |config| {
+            small_log(config);
+            config.checkpoint_interval_ms = 0;
+        });
         write(&mut world, leader, "old", 500);
 
         world.crash(followers[0], 0);

@@ -478,14 +478,43 @@ fn puts_that_add_files(
 
 #[test]
 fn members_take_their_checkpoints_at_different_times() {
-    let mut world = TestCluster::new(3, |config| config.snapshot_count = 500);
+    let mut world = TestCluster::new(3, |config| config.snapshot_count = 150);
 
     let taken = puts_that_add_files(&mut world, 1_300, "member/snap", ".snap");
 
-    assert_eq!(taken.len(), 6, "{taken:?}");
+    assert!(taken.len() >= 3 * 8, "{taken:?}");
     for [(before, _), (after, _)] in taken.array_windows() {
         assert!(after - before >= 10, "{taken:?}");
     }
+}
+
+#[test]
+fn commit_index_is_written_alone_only_after_a_tick_without_entries() {
+    let mut world = TestCluster::new(1, |_| {});
+    let id = world.run_until_serving();
+    let count_states = |world: &TestCluster| {
+        let mut count = 0;
+        let mut visit = |record: norn_storage::wal::Record| {
+            count += usize::from(record.kind == norn_storage::wal::RecordKind::State);
+            Ok(())
+        };
+        let dir = FileName::new("member/wal");
+        norn_storage::wal::Wal::records(&world.disks[&id], &dir, &mut visit).unwrap();
+        count
+    };
+
+    // A new member writes entries of its own.
+    world.run(10_000);
+    world.put(id, "key", "first");
+    let before = count_states(&world);
+    for _ in 0..20 {
+        world.run(50);
+        world.put(id, "key", "value");
+    }
+    assert_eq!(count_states(&world), before + 20, "each put carries the index of the one before");
+
+    world.run(300);
+    assert_eq!(count_states(&world), before + 21);
 }
 
 #[test]
