@@ -301,7 +301,26 @@ fn with_patch_release_of_norn(status: Bytes) -> Bytes {
 
 /// Requests for which `docs/reference/differences.md` lists a difference.
 fn is_documented_difference(request: &Request) -> bool {
-    matches!(request, Request::Alarm(alarm) if alarm.action > 2)
+    match request {
+        Request::Alarm(alarm) => alarm.action > 2,
+        Request::Range(range) | Request::RangeStream(range) => omits_leases_in_etcd(range),
+        Request::Txn(txn) => has_range_that_omits_leases(txn),
+        _ => false,
+    }
+}
+
+/// Without values, etcd 3.7 knows the lease of a key only if it had to read the value to sort by
+/// it.
+fn omits_leases_in_etcd(range: &pb::RangeRequest) -> bool {
+    range.keys_only && range.sort_target != pb::range_request::SortTarget::Value as i32
+}
+
+fn has_range_that_omits_leases(txn: &pb::TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
+        Some(pb::request_op::Request::RequestRange(range)) => omits_leases_in_etcd(range),
+        Some(pb::request_op::Request::RequestTxn(nested)) => has_range_that_omits_leases(nested),
+        _ => false,
+    })
 }
 
 async fn run_seed(binary: &std::path::Path, seed: u64) {

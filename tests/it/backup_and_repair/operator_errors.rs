@@ -12,8 +12,8 @@ use norn_proto::authpb::UserAddOptions;
 use norn_tests::cluster::initial_cluster;
 use norn_tests::command::{nornctl_path, nornutl_path, run};
 use norn_tests::files::{self, DirImage, SparseFile};
+use norn_tests::pb::PutRequest;
 use norn_tests::pb::{AuthUserAddRequest, AuthUserListRequest, CompactionRequest};
-use norn_tests::pb::{PutRequest, RangeRequest};
 use norn_tests::poll::until_async;
 use norn_tests::port::Port;
 use norn_tests::req::{all, del, op_put, put, txn};
@@ -60,7 +60,7 @@ pub(crate) struct StoreContents {
 
 impl StoreContents {
     async fn read(client: &Client) -> Result<StoreContents, Status> {
-        let range = client.range(RangeRequest { keys_only: true, ..all() }).await?;
+        let range = client.range(all()).await?;
         let mut leases: Vec<i64> = client.leases().await?.leases.iter().map(|l| l.id).collect();
         leases.sort_unstable();
         Ok(StoreContents {
