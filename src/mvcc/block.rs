@@ -13,7 +13,7 @@ use std::cmp::Ordering;
 use norn_knobs::Knob;
 use serde::{Deserialize, Serialize};
 
-use crate::branch::Summary;
+use crate::branch::{Summary, insert_bytes};
 use crate::history::KeyHistory;
 
 /// Keys per block. Larger blocks save memory (fewer prefixes, fuller vectors) but slow down
@@ -281,15 +281,6 @@ fn move_to_exact_allocation<T>(items: &mut Vec<T>) {
         exact.append(items);
         *items = exact;
     }
-}
-
-/// Inserts `new` before the byte `at`. `Vec::splice` would copy it byte by byte.
-pub(crate) fn insert_bytes(bytes: &mut Vec<u8>, at: usize, new: &[u8]) {
-    let old_len = bytes.len();
-    bytes.extend_from_slice(new);
-
-    bytes.copy_within(at..old_len, at + new.len());
-    bytes[at..at + new.len()].copy_from_slice(new);
 }
 
 #[cfg(test)]

@@ -14,8 +14,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::block::insert_bytes;
-
 /// What a branch caches about each of its children.
 pub(crate) trait Summary {
     /// Number of keys that are live now.
@@ -255,4 +253,13 @@ impl<T: Summary> Branch<T> {
             assert!(pair[0].1 < fence.to_vec() && fence <= &pair[1].0[..], "fence {i}");
         }
     }
+}
+
+/// Inserts `new` before the byte `at`. `Vec::splice` would copy it byte by byte.
+pub(crate) fn insert_bytes(bytes: &mut Vec<u8>, at: usize, new: &[u8]) {
+    let old_len = bytes.len();
+    bytes.extend_from_slice(new);
+
+    bytes.copy_within(at..old_len, at + new.len());
+    bytes[at..at + new.len()].copy_from_slice(new);
 }

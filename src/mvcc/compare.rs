@@ -179,7 +179,8 @@ impl CompareScan {
         self.main
     }
 
-    /// Examines about `keys_max` more keys. Returns whether all comparisons hold, once that is known.
+    /// Examines about `keys_max` more keys. Returns whether all comparisons hold, once that is
+    /// known.
     pub fn step<V: Values>(
         &mut self,
         store: &Store,

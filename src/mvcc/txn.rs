@@ -369,7 +369,8 @@ impl TxnRequest {
         Ok(TxnResult { succeeded, revision: store.current(), responses })
     }
 
-    /// Whether all comparisons hold now. [`CompareScan`](crate::CompareScan) evaluates them in steps.
+    /// Whether all comparisons hold now. [`CompareScan`](crate::CompareScan) evaluates them in
+    /// steps.
     pub fn comparisons_hold<V: Values>(
         &self,
         store: &Store,
