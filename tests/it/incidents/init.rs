@@ -64,7 +64,7 @@ fn init_works_at_a_url_that_serves_only_grpc() {
             format!("--listen-client-urls={url}"),
             format!("--advertise-client-urls={url}"),
             format!("--listen-client-http-urls={}", http_port.url()),
-            "--auto-tls".to_owned(),
+            format!("--auto-tls={}", scheme == "https"),
             "--initial-cluster-state=join".to_owned(),
         ];
         server.launch();

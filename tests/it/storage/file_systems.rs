@@ -141,14 +141,14 @@ async fn start_on_a_full_disk_is_replayed() {
     server.client().put(put("k", "v")).await.unwrap();
     server.terminate();
 
-    // The next start extends the segment again, with thousands of writes.
+    // The next start extends the segment again, with hundreds of writes.
     let wal = server.data_dir().join("member/wal/0000000000000000-0000000000000000.wal");
     fs::File::options().write(true).open(&wal).unwrap().set_len(1 << 20).unwrap();
 
     let recording = server.dir().join("recording");
     server.setup.flags.push(format!("--flight-recorder={}", recording.display()));
     let options =
-        ["-P", path_str(&wal), "--trace=pwrite64", "--inject=pwrite64:error=ENOSPC:when=1000"];
+        ["-P", path_str(&wal), "--trace=pwrite64", "--inject=pwrite64:error=ENOSPC:when=100"];
     let mut traced = Traced::launch(&server, &options);
     traced.wait_serving().await;
     server.client().put(put("k", "w")).await.unwrap();

@@ -237,6 +237,20 @@ mod tests {
         }
     }
 
+    /// Without this, the other tests could pass by way of the page cache.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn appender_opens_wherever_the_kernel_reports_usual_alignments() {
+        use rustix::fs::{AtFlags, StatxFlags, statx};
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let status = statx(file.as_file(), "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).unwrap();
+        let is_supported =
+            matches!(status.stx_dio_offset_align, 512 | 4096) && status.stx_blksize <= 4096;
+
+        assert_eq!(DirectAppender::open(file.path()).is_some(), is_supported);
+    }
+
     #[test]
     fn zeroing_a_spare_keeps_the_bytes_around_it() {
         let dir = tempfile::tempdir().unwrap();
