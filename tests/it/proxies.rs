@@ -6,3 +6,4 @@ pub(crate) mod proxy_failover;
 pub(crate) mod proxy_isolation;
 pub(crate) mod proxy_limits;
 pub(crate) mod proxy_moves;
+mod proxy_slow_link;

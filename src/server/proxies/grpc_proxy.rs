@@ -19,6 +19,7 @@ mod registration;
 mod renewals;
 mod response_queue;
 mod shared_watches;
+mod stream_load;
 mod wait_queue;
 mod watch_inbox;
 mod watch_receiver;

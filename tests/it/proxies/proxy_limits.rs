@@ -6,6 +6,7 @@ use norn_tests::command::server_is_etcd;
 use norn_tests::forwarder::Forwarder;
 use norn_tests::pb::watch_request::RequestUnion;
 use norn_tests::pb::*;
+use norn_tests::poll::until_async;
 use norn_tests::raw_grpc::Connection;
 use norn_tests::req::{del_prefix, get, op_put, op_txn, put, txn, watch, watch_prefix};
 use norn_tests::{Client, Cluster, ServerSetup, http};
@@ -94,10 +95,13 @@ async fn watches_of_different_keys_and_clients_share_a_stream_to_the_member() {
     }
 
     // A progress request in flight makes the proxy open another stream, but few can be.
-    let metrics = http::get(&cluster.servers[0].client_address(), "/metrics").text();
-    let gauge = "etcd_debugging_mvcc_watch_stream_total ";
-    let streams = metrics.lines().find_map(|line| line.strip_prefix(gauge)).unwrap();
-    assert!(streams.parse::<usize>().unwrap() < watches.len() / 2, "{streams}");
+    until_async("few streams", Duration::from_secs(20), async || {
+        let metrics = http::get(&cluster.servers[0].client_address(), "/metrics").text();
+        let gauge = "etcd_debugging_mvcc_watch_stream_total ";
+        let streams = metrics.lines().find_map(|line| line.strip_prefix(gauge)).unwrap();
+        (streams.parse::<usize>().unwrap() < 5).then_some(())
+    })
+    .await;
 
     for (number, watch) in watches.iter_mut().enumerate() {
         client.put(put(&format!("k{number}"), "v")).await.unwrap();

@@ -9,6 +9,7 @@ use norn_proto::etcdserverpb::RangeRequest;
 use prost::Message;
 
 use super::Proxy;
+use super::member_streams::Placement;
 use super::member_watch::{MemberWatch, WatchKey};
 use crate::client_api::http::debug;
 use crate::client_api::http::routes::serve_metrics;
@@ -91,7 +92,7 @@ async fn upstream_health(proxy: &Rc<Proxy>) -> Result<(), Unhealthy> {
 async fn proxy_health(proxy: &Rc<Proxy>) -> Result<(), Unhealthy> {
     let key = Bytes::from_static(HEALTH_KEY.as_bytes());
     let watch_key = WatchKey { key, ..WatchKey::default() };
-    let check = MemberWatch::open(&proxy.watches.streams, &watch_key, 0);
+    let check = MemberWatch::open(&proxy.watches.streams, &watch_key, 0, Placement::Shared);
     // A refusal still shows that the member is working.
     time::timeout(HEALTH_TIMEOUT, check).await.map(drop).map_err(|_| Unhealthy::WatchTimeout)
 }

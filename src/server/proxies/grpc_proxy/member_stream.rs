@@ -1,4 +1,4 @@
-//! One watch stream to a member, which carries the watches of many clients.
+//! One watch stream to a member, which carries one watch, or the quiet watches of many clients.
 //!
 //! The stream asks for progress on behalf of all its watches, so an idle watch costs nothing. A
 //! member silently drops such a request while any watch lags, and etcd may send the response after
@@ -16,6 +16,7 @@ use norn_proto::etcdserverpb::watch_request::RequestUnion;
 use norn_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest, WatchResponse};
 use prost::Message as _;
 
+use super::stream_load::{StreamLoad, Verdict};
 use super::watch_inbox::WatchInbox;
 use crate::client_api::grpc::streams::decode;
 use crate::connections::grpc_client::UpstreamStream;
@@ -49,6 +50,8 @@ struct StreamState {
     unsent: Vec<RequestUnion>,
     progress: Progress,
     is_avoided: bool,
+    /// Only a shared stream counts its load.
+    load: Option<StreamLoad>,
 }
 
 #[derive(Default)]
@@ -67,6 +70,16 @@ struct Progress {
 }
 
 impl MemberStream {
+    /// A stream for many watches. Its busy ones are interrupted with `ResourceExhausted`.
+    pub(crate) fn shared() -> MemberStream {
+        let state = StreamState { load: Some(StreamLoad::default()), ..StreamState::default() };
+        MemberStream { state: RefCell::new(state), changed: Notify::new() }
+    }
+
+    pub(crate) fn is_shared(&self) -> bool {
+        self.state.borrow().load.is_some()
+    }
+
     pub(crate) fn watch_count(&self) -> usize {
         self.state.borrow().inboxes.len()
     }
@@ -190,6 +203,10 @@ impl StreamState {
         }
         self.progress.asking.remove(&watch_id);
         self.progress.waiting.remove(&watch_id);
+
+        if let Some(load) = &mut self.load {
+            load.remove(watch_id);
+        }
     }
 
     /// Queues a progress request if one is due, and returns whether it did. It waits for all
@@ -219,7 +236,13 @@ impl StreamState {
                 self.deliver(watch_id, response, bytes);
             }
         } else if response.watch_id != NO_WATCH_ID {
-            self.deliver(response.watch_id, response, bytes);
+            let watch_id = response.watch_id;
+            let has_events = !response.events.is_empty();
+
+            self.deliver(watch_id, response, bytes);
+            if has_events {
+                self.evict_if_busy(watch_id, bytes);
+            }
         } else {
             for watch_id in std::mem::take(&mut self.progress.waiting) {
                 self.deliver(watch_id, response.clone(), bytes);
@@ -241,6 +264,21 @@ impl StreamState {
         // The watch is reopened after the responses that it has.
         inbox.close(Status::new(Code::Unavailable, "the proxy has fallen behind a watch"));
         self.cancel(watch_id);
+    }
+
+    fn evict_if_busy(&mut self, watch_id: i64, bytes: usize) {
+        let Some(load) = &mut self.load else { return };
+        let Some(inbox) = self.inboxes.get(&watch_id) else { return };
+        let busy = || Status::new(Code::ResourceExhausted, "the watch needs its own stream");
+
+        match load.count(watch_id, bytes, time::Instant::now()) {
+            Verdict::Stay => {}
+            Verdict::Leave => inbox.interrupt(busy()),
+            Verdict::Cancel => {
+                inbox.close(busy());
+                self.cancel(watch_id);
+            }
+        }
     }
 
     /// Tells the watches where they can resume. Until then, telling them would only cost time.

@@ -1,12 +1,11 @@
-//! The watch streams to members. Watches with the same credentials share them.
+//! The watch streams to members. Quiet watches with the same credentials share them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use http::{HeaderMap, HeaderValue};
 use norn_knobs::Knob;
-use norn_node::Code;
 
 use super::member_stream::MemberStream;
 use crate::client_api::grpc::HAS_LEADER;
@@ -39,17 +38,23 @@ impl StreamHeaders {
     }
 }
 
+/// The kind of stream on which a watch is opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Placement {
+    /// An idle watch costs nothing here, but waits for the responses of the other watches.
+    Shared,
+    /// The watch has its own flow control, and its own failures.
+    Alone,
+}
+
 pub(crate) struct MemberStreams {
     pub upstream: Rc<GrpcClient>,
-    open: RefCell<BTreeMap<StreamHeaders, Vec<Rc<MemberStream>>>>,
-    /// The present limit of a stream: see [`MemberStreams::isolate_oversized`].
-    watches_max: Cell<usize>,
+    shared: RefCell<BTreeMap<StreamHeaders, Vec<Rc<MemberStream>>>>,
 }
 
 impl MemberStreams {
     pub(crate) fn new(upstream: Rc<GrpcClient>) -> MemberStreams {
-        let watches_max = Cell::new(WATCHES_MAX.get());
-        MemberStreams { upstream, open: RefCell::default(), watches_max }
+        MemberStreams { upstream, shared: RefCell::default() }
     }
 
     /// Returns a stream with room for a watch. The caller must create it before it yields, because
@@ -57,53 +62,50 @@ impl MemberStreams {
     pub(crate) fn with_room(
         self: &Rc<Self>,
         headers: &StreamHeaders,
+        placement: Placement,
     ) -> Result<Rc<MemberStream>, Status> {
+        if placement == Placement::Alone {
+            return self.start(MemberStream::default(), headers.clone());
+        }
+
         let has_room = |stream: &&Rc<MemberStream>| {
-            stream.accepts_watches() && stream.watch_count() < self.watches_max.get()
+            stream.accepts_watches() && stream.watch_count() < WATCHES_MAX.get()
         };
         let open = self
-            .open
+            .shared
             .borrow()
             .get(headers)
             .and_then(|streams| streams.iter().rfind(has_room).cloned());
 
-        open.map_or_else(|| self.open_stream(headers.clone()), Ok)
+        open.map_or_else(|| self.start(MemberStream::shared(), headers.clone()), Ok)
     }
 
-    fn open_stream(self: &Rc<Self>, headers: StreamHeaders) -> Result<Rc<MemberStream>, Status> {
+    fn start(
+        self: &Rc<Self>,
+        stream: MemberStream,
+        headers: StreamHeaders,
+    ) -> Result<Rc<MemberStream>, Status> {
         let call = self.upstream.open(&headers.upstream_call())?;
-        let stream = Rc::new(MemberStream::default());
-        self.open.borrow_mut().entry(headers.clone()).or_default().push(Rc::clone(&stream));
+        let stream = Rc::new(stream);
+        if stream.is_shared() {
+            self.shared.borrow_mut().entry(headers.clone()).or_default().push(Rc::clone(&stream));
+        }
 
         let streams = Rc::clone(self);
         let running = Rc::clone(&stream);
         task::spawn_local(async move {
             if let Err(status) = running.run(call).await {
-                running.close(&streams.isolate_oversized(status, running.watch_count()));
+                running.close(&status);
             }
-            streams.remove(&headers, &running);
+            if running.is_shared() {
+                streams.remove(&headers, &running);
+            }
         });
         Ok(stream)
     }
 
-    /// Returns the status for the watches of a failed stream. A response beyond `--max-recv-bytes`
-    /// ends its stream without naming its watch. The watches are then reopened on ever smaller
-    /// streams, until that one fails alone.
-    fn isolate_oversized(&self, status: Status, watch_count: usize) -> Status {
-        if status.code != Code::ResourceExhausted as u8 {
-            return status;
-        }
-        if watch_count <= 1 {
-            self.watches_max.set(WATCHES_MAX.get());
-            return status;
-        }
-
-        self.watches_max.set(watch_count / 2);
-        Status::new(Code::Unavailable, status.message)
-    }
-
     fn remove(&self, headers: &StreamHeaders, ended: &Rc<MemberStream>) {
-        let mut open = self.open.borrow_mut();
+        let mut open = self.shared.borrow_mut();
         let streams = open.get_mut(headers).expect("a running stream is listed");
 
         streams.retain(|stream| !Rc::ptr_eq(stream, ended));

@@ -8,7 +8,7 @@ use norn_node::Code;
 use norn_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchResponse};
 
 use super::member_stream::{MemberStream, NO_WATCH_ID};
-use super::member_streams::{MemberStreams, StreamHeaders};
+use super::member_streams::{MemberStreams, Placement, StreamHeaders};
 use super::watch_inbox::WatchInbox;
 use crate::connections::grpc_client::is_no_leader;
 use crate::connections::reply::Status;
@@ -53,6 +53,13 @@ impl OpenError {
     }
 }
 
+/// Whether a watch that was interrupted with this status continues on its own stream. Either it is
+/// too busy, or a response beyond `--max-recv-bytes` has ended the stream without naming its watch.
+/// That watch then fails again, alone.
+pub(crate) fn needs_own_stream(placement: Placement, status: &Status) -> bool {
+    placement == Placement::Shared && status.code == Code::ResourceExhausted as u8
+}
+
 /// A watch that a member has accepted. Dropping it cancels the watch.
 pub(crate) struct MemberWatch {
     stream: Rc<MemberStream>,
@@ -66,14 +73,19 @@ pub(crate) struct MemberWatch {
 
 impl MemberWatch {
     /// Opens a watch at revision `start`, or after the current revision if it is 0. Retries while
-    /// no member is reachable.
+    /// no member is reachable. A watch that starts in the history is alone on its stream, whatever
+    /// the `placement`.
     pub(crate) async fn open(
         streams: &Rc<MemberStreams>,
         watch_key: &WatchKey,
         start: i64,
+        mut placement: Placement,
     ) -> Result<MemberWatch, OpenError> {
         loop {
-            match MemberWatch::open_once(streams, watch_key, start).await {
+            match MemberWatch::open_once(streams, watch_key, start, placement).await {
+                Err(OpenError::Failed(status)) if needs_own_stream(placement, &status) => {
+                    placement = Placement::Alone;
+                }
                 Err(OpenError::Failed(status))
                     if streams.upstream.is_transient(&status) && !is_no_leader(&status) => {}
                 opened => return opened,
@@ -88,10 +100,11 @@ impl MemberWatch {
         streams: &Rc<MemberStreams>,
         watch_key: &WatchKey,
         start: i64,
+        placement: Placement,
     ) -> Result<MemberWatch, OpenError> {
         let began = time::Instant::now();
         loop {
-            match MemberWatch::open(streams, watch_key, start).await {
+            match MemberWatch::open(streams, watch_key, start, placement).await {
                 Err(OpenError::Failed(status))
                     if streams.upstream.is_transient(&status) && began.elapsed() < LEADER_WAIT => {}
                 opened => return opened,
@@ -104,17 +117,22 @@ impl MemberWatch {
         streams: &Rc<MemberStreams>,
         watch_key: &WatchKey,
         start: i64,
+        placement: Placement,
     ) -> Result<MemberWatch, OpenError> {
+        if start == 0 {
+            return MemberWatch::create(streams, watch_key, 0, placement).await;
+        }
+
         loop {
-            let watch = MemberWatch::create(streams, watch_key, start).await?;
-            if start == 0 || watch.starts_in_history() {
+            let watch = MemberWatch::create(streams, watch_key, start, Placement::Alone).await?;
+            if watch.starts_in_history() {
                 return Ok(watch);
             }
             drop(watch);
 
             // A watch from a future revision would keep the member from answering the progress
             // requests of its whole stream. Receivers skip the events before their start.
-            let mut watch = MemberWatch::create(streams, watch_key, 0).await?;
+            let mut watch = MemberWatch::create(streams, watch_key, 0, placement).await?;
             if watch.start <= start {
                 watch.start = start;
                 return Ok(watch);
@@ -122,12 +140,21 @@ impl MemberWatch {
         }
     }
 
+    /// Makes one attempt to open a watch on a shared stream, after the current revision.
+    pub(crate) async fn open_shared(
+        streams: &Rc<MemberStreams>,
+        watch_key: &WatchKey,
+    ) -> Result<MemberWatch, OpenError> {
+        MemberWatch::create(streams, watch_key, 0, Placement::Shared).await
+    }
+
     async fn create(
         streams: &Rc<MemberStreams>,
         watch_key: &WatchKey,
         start: i64,
+        placement: Placement,
     ) -> Result<MemberWatch, OpenError> {
-        let stream = streams.with_room(&watch_key.headers).map_err(OpenError::Failed)?;
+        let stream = streams.with_room(&watch_key.headers, placement).map_err(OpenError::Failed)?;
         let (id, inbox) = stream.create(WatchCreateRequest {
             key: watch_key.key.clone(),
             range_end: watch_key.end.clone(),
@@ -149,6 +176,10 @@ impl MemberWatch {
             watch.start = watch.header.revision + 1;
         }
         Ok(watch)
+    }
+
+    pub(crate) fn placement(&self) -> Placement {
+        if self.stream.is_shared() { Placement::Shared } else { Placement::Alone }
     }
 
     /// Whether the watch begins with events from the member's history.

@@ -3,6 +3,9 @@
 //! Every receiver starts with a watch of its own, so a member validates and authorizes it. Once
 //! that watch has caught up, it is merged into another one that has, too. A shared watch never
 //! waits for a client: a receiver whose queue is full leaves it, and later starts again.
+//!
+//! A watch is alone on its stream to the member while it reads the history or is busy, so that it
+//! delays no other. Once it is quiet, it moves to a shared stream, where it costs nothing.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,8 +16,8 @@ use norn_proto::etcdserverpb::WatchResponse;
 
 use super::event_batches::event_revision;
 use super::member_stream::PROGRESS_TIMEOUT;
-use super::member_streams::MemberStreams;
-use super::member_watch::{MemberWatch, RETRY_DELAY, WatchKey};
+use super::member_streams::{MemberStreams, Placement};
+use super::member_watch::{MemberWatch, OpenError, RETRY_DELAY, WatchKey, needs_own_stream};
 use super::namespace::Namespace;
 use super::watch_receiver::WatchReceiver;
 use crate::connections::grpc_client::GrpcClient;
@@ -28,6 +31,17 @@ const SYNC_CHECK_INTERVAL: Duration = PROGRESS_TIMEOUT;
 /// How long the previous member of a watch gets to cover the revisions that the new member has
 /// compacted. Its clients get no events meanwhile, but the alternative is a cancellation.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a watch that is alone on its stream must be silent before it moves to a shared one.
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
+
+/// Why a watch on a member is no longer read.
+enum WatchEnd {
+    /// The member has cancelled it with this response.
+    Canceled(Box<WatchResponse>),
+    Interrupted(Status),
+    /// This watch on a shared stream continues it without a gap.
+    Replaced(MemberWatch),
+}
 
 /// One upstream watch and its receivers.
 struct SharedWatch {
@@ -172,31 +186,51 @@ impl SharedWatches {
     /// Delivers the events of a watch, and reopens it when it breaks. Returns the status for its
     /// receivers if it cannot continue.
     async fn run(&self, shared: &Rc<SharedWatch>, mut watch: MemberWatch) -> Status {
-        // The watch on the previous member, until its successor has delivered a response.
+        // The watch on the previous stream, until its successor has delivered a response.
         let mut previous = None;
         loop {
-            let end = self.deliver_responses(shared, &watch, &mut previous).await;
-            shared.is_synced.set(false);
-            match end {
-                Ok(canceled) => {
+            let mut placement = watch.placement();
+            let mut delay = Some(RETRY_DELAY);
+
+            match self.deliver_responses(shared, &watch, &mut previous).await {
+                WatchEnd::Replaced(successor) => {
+                    watch = successor;
+                    continue;
+                }
+                WatchEnd::Canceled(canceled) => {
+                    shared.is_synced.set(false);
                     drop(watch);
                     if !self.hand_over(shared, previous.take(), canceled.compact_revision).await {
                         self.cancel_receivers(shared, &canceled);
                     }
                 }
-                Err(status) if self.streams.upstream.is_transient(&status) => {
+                WatchEnd::Interrupted(status) if needs_own_stream(placement, &status) => {
+                    placement = Placement::Alone;
+                    delay = None;
                     previous = previous.or(Some(watch));
                 }
-                Err(status) => return status,
+                WatchEnd::Interrupted(status) if self.streams.upstream.is_transient(&status) => {
+                    previous = previous.or(Some(watch));
+                }
+                WatchEnd::Interrupted(status) => return status,
             }
 
-            time::sleep(RETRY_DELAY).await;
-            let opened = MemberWatch::reopen(&self.streams, &shared.watch_key, shared.next.get());
+            shared.is_synced.set(false);
+            if let Some(delay) = delay {
+                time::sleep(delay).await;
+            }
+
+            let start = shared.next.get();
+            let opened = MemberWatch::reopen(&self.streams, &shared.watch_key, start, placement);
             watch = match opened.await {
                 Ok(watch) => watch,
                 Err(error) => return error.into_interruption(),
             };
-            shared.is_synced.set(!watch.starts_in_history());
+
+            if !watch.starts_in_history() {
+                shared.is_synced.set(true);
+                previous = None;
+            }
         }
     }
 
@@ -226,28 +260,57 @@ impl SharedWatches {
         time::timeout(HANDOVER_TIMEOUT, catch_up).await.unwrap_or(false)
     }
 
-    /// Returns the response with which the member cancels the watch.
     async fn deliver_responses(
         &self,
         shared: &Rc<SharedWatch>,
         watch: &MemberWatch,
         previous: &mut Option<MemberWatch>,
-    ) -> Result<WatchResponse, Status> {
+    ) -> WatchEnd {
+        let mut may_move = watch.placement() == Placement::Alone;
+        let mut quiet_since = time::Instant::now();
+        // The watch on a shared stream that takes over once this one has reached its start.
+        let mut successor: Option<MemberWatch> = None;
+
         shared.request_progress();
         loop {
-            // This creates its timer only when it is polled.
+            if let Some(successor) = successor.take_if(|next| next.start <= shared.next.get()) {
+                return WatchEnd::Replaced(successor);
+            }
+
+            let is_behind = !shared.is_synced.get() || successor.is_some();
+            // These create their timers only when they are polled.
             let silence = async { time::sleep(SYNC_CHECK_INTERVAL).await };
+            let shared_when_quiet = async move {
+                time::sleep(QUIET_PERIOD.saturating_sub(quiet_since.elapsed())).await;
+                MemberWatch::open_shared(&self.streams, &shared.watch_key).await
+            };
+
             let received = select! {
                 () = shared.progress_requested.notified() => None,
-                response = watch.next() => Some(response?),
-                () = silence, if !shared.is_synced.get() => None,
+                response = watch.next() => Some(response),
+                () = silence, if is_behind => None,
+                opened = shared_when_quiet, if may_move && !is_behind => {
+                    // A refusal usually means that the token has expired. The watch then stays.
+                    may_move = !matches!(opened, Err(OpenError::Refused(_)));
+                    successor = opened.ok();
+                    quiet_since = time::Instant::now();
+                    continue;
+                }
             };
 
             match received {
                 None => watch.request_progress(),
-                Some(response) if response.canceled => return Ok(response),
-                Some(response) => {
+                Some(Err(status)) => return WatchEnd::Interrupted(status),
+                Some(Ok(response)) if response.canceled => {
+                    return WatchEnd::Canceled(Box::new(response));
+                }
+                Some(Ok(response)) => {
                     *previous = None;
+                    if !response.events.is_empty() {
+                        successor = None;
+                        quiet_since = time::Instant::now();
+                    }
+
                     let revision = response.header.unwrap_or_default().revision;
                     let is_newest =
                         |last| event_revision(last) >= revision.max(watch.header.revision);

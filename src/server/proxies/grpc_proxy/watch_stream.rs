@@ -23,7 +23,7 @@ use prost::Message;
 use super::authorization::auth_token;
 use super::client_streams::RequestMessages;
 use super::member_stream::NO_WATCH_ID;
-use super::member_streams::StreamHeaders;
+use super::member_streams::{Placement, StreamHeaders};
 use super::member_watch::{MemberWatch, OpenError, WatchKey};
 use super::progress::{ProgressRound, ROUNDS_MAX, common_revision};
 use super::response_queue::ResponseQueue;
@@ -171,7 +171,8 @@ impl WatchStream {
 
         let streams = Rc::clone(&self.watches.streams);
         self.steps.push_back(Box::pin(async move {
-            let opened = MemberWatch::open(&streams, &watch_key, request.start_revision).await;
+            let start = request.start_revision;
+            let opened = MemberWatch::open(&streams, &watch_key, start, Placement::Shared).await;
             Step::Create(watch_key, Box::new(request), opened)
         }));
     }
@@ -184,7 +185,8 @@ impl WatchStream {
         let streams = Rc::clone(&self.watches.streams);
         self.steps.push_back(Box::pin(async move {
             let start = receiver.next_revision();
-            let opened = MemberWatch::reopen(&streams, &receiver.watch_key, start).await;
+            let opened =
+                MemberWatch::reopen(&streams, &receiver.watch_key, start, Placement::Shared).await;
             Step::Resume(receiver, opened)
         }));
     }
