@@ -162,7 +162,7 @@ impl MemoryBudget {
         }
     }
 
-    pub(super) fn free(&self) -> usize {
+    pub(crate) fn free(&self) -> usize {
         self.limit().saturating_sub(self.used.sum())
     }
 

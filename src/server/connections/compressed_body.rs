@@ -22,8 +22,12 @@ use crate::platform::runtime::run_on_helper;
 pub(super) const COMPRESSED_BYTES_MIN: Knob<usize> = Knob::new(256, 1..=100);
 /// Bytes that a helper thread compresses at once, in about a millisecond.
 const STEP_BYTES: Knob<usize> = Knob::new(64 << 10, 16..=500);
-/// Memory of an encoder's tables.
+/// Memory of an encoder's tables. Only a message of several steps keeps them while it waits.
 const ENCODER_BYTES: Knob<usize> = Knob::new(400 << 10, 10..=100);
+
+const INFALLIBLE: &str = "a vector accepts every write";
+
+type Encoder = GzEncoder<Vec<u8>>;
 
 /// Compresses a body of gRPC frames, which may be divided into parts in any way. A proxy has no
 /// `account`.
@@ -69,7 +73,8 @@ impl Frames {
         if length >= COMPRESSED_BYTES_MIN.get() {
             let Some(account) = &self.account else { return self.gzip(length, None).await };
 
-            if let Some(charge) = account.charge_if_spare(length + ENCODER_BYTES.get()) {
+            let encoder_bytes = if length > STEP_BYTES.get() { ENCODER_BYTES.get() } else { 0 };
+            if let Some(charge) = account.charge_if_spare(length + encoder_bytes) {
                 return self.gzip(length, Some(charge)).await;
             }
         }
@@ -80,37 +85,38 @@ impl Frames {
 
     /// Reads a message of `length` bytes, and returns its compressed frame.
     async fn gzip(&mut self, length: usize, charge: Option<Charge>) -> Result<Bytes, BodyEnd> {
-        const INFALLIBLE: &str = "a vector accepts every write";
         let mut bytes_left = length;
-        let mut unfinished = None;
+        let mut encoder = None;
 
-        let mut frame = loop {
-            let piece = self.read(bytes_left.min(STEP_BYTES.get())).await?;
-            bytes_left -= piece.len();
+        while bytes_left > STEP_BYTES.get() {
+            let pieces = self.read_exactly(STEP_BYTES.get()).await?;
+            bytes_left -= STEP_BYTES.get();
 
-            let step = run_on_helper(async move {
-                let mut encoder = unfinished.unwrap_or_else(new_encoder);
-                encoder.write_all(&piece).expect(INFALLIBLE);
-                if bytes_left == 0 {
-                    encoder.try_finish().expect(INFALLIBLE);
-                }
-                encoder
-            });
+            encoder = Some(run_on_helper(async move { encode(encoder, &pieces) }).await);
+        }
 
-            let encoder = step.await;
-            if bytes_left == 0 {
-                break encoder.finish().expect(INFALLIBLE);
+        // The helper frees the encoder and its charge, because the body of a stalled stream may
+        // not be polled again for a long time.
+        let pieces = self.read_exactly(bytes_left).await?;
+        let last_step = async move {
+            let frame = finish_frame(*encode(encoder, &pieces));
+            match charge {
+                Some(charge) => charge.attach(frame),
+                None => frame,
             }
-            unfinished = Some(encoder);
         };
+        Ok(run_on_helper(last_step).await)
+    }
 
-        let prefix = compressed_prefix(frame.len() - PREFIX_BYTES);
-        frame[..PREFIX_BYTES].copy_from_slice(&prefix);
+    async fn read_exactly(&mut self, mut bytes_left: usize) -> Result<Vec<Bytes>, BodyEnd> {
+        let mut pieces = Vec::new();
 
-        Ok(match charge {
-            Some(charge) => charge.attach(frame.into()),
-            None => frame.into(),
-        })
+        while bytes_left > 0 {
+            let piece = self.read(bytes_left).await?;
+            bytes_left -= piece.len();
+            pieces.push(piece);
+        }
+        Ok(pieces)
     }
 
     /// Returns at least one byte of the body, and at most `bytes_max`.
@@ -131,14 +137,33 @@ impl Frames {
     }
 }
 
-/// Creates an encoder whose output has room for the prefix. It is boxed to keep the future of an
-/// idle stream small.
-fn new_encoder() -> Box<GzEncoder<Vec<u8>>> {
-    Box::new(GzEncoder::new(vec![0; PREFIX_BYTES], flate2::Compression::fast()))
+/// Compresses the pieces with the encoder of the previous step, or with a new one whose output has
+/// room for the prefix. It is boxed to keep the future of an idle stream small.
+fn encode(encoder: Option<Box<Encoder>>, pieces: &[Bytes]) -> Box<Encoder> {
+    let mut encoder = encoder.unwrap_or_else(|| {
+        Box::new(GzEncoder::new(vec![0; PREFIX_BYTES], flate2::Compression::fast()))
+    });
+
+    for piece in pieces {
+        encoder.write_all(piece).expect(INFALLIBLE);
+    }
+    encoder
+}
+
+/// Returns the frame without spare capacity, for which nobody would be charged.
+fn finish_frame(encoder: Encoder) -> Bytes {
+    let mut frame = encoder.finish().expect(INFALLIBLE);
+
+    let prefix = compressed_prefix(frame.len() - PREFIX_BYTES);
+    frame[..PREFIX_BYTES].copy_from_slice(&prefix);
+
+    frame.into_boxed_slice().into()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::task::Poll;
+
     use norn_grpc::call::{Compression, MessageDecoder};
 
     use super::*;
@@ -175,6 +200,19 @@ mod tests {
         for part_bytes in [1, 4, 7, 1_000, 10_000] {
             assert!(wire_bytes(&messages, part_bytes, 64 << 20).await < 500, "{part_bytes}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_stalled_stream_is_not_charged_for_an_encoder() {
+        const BUDGET_BYTES: usize = 64 << 20;
+        let budget = MemoryBudget::new(BUDGET_BYTES, 1, None);
+        let parts = stream::iter([BodyPart::Raw(framed(&[1; 300]))]);
+        let mut body = compress(Body::from_stream(parts), Some(Account::open(&budget, None)));
+
+        let _first_poll = poll_fn(|cx| Poll::Ready(body.poll_part(cx))).await;
+
+        let charged = BUDGET_BYTES - budget.free();
+        assert!((1..=300).contains(&charged), "{charged}");
     }
 
     #[tokio::test]
