@@ -266,4 +266,8 @@ async fn deeply_nested_transaction_is_run_and_replayed() {
 
     server.crash_and_restart();
     assert_eq!(server.client().range(get("k")).await.unwrap().count, 1);
+
+    let deeper = (0..2).fold(body, nest);
+    let refusal = http::post(&server.client_address(), "/v3/kv/txn", deeper.as_bytes());
+    assert_eq!(refusal.json()["message"], "etcdserver: too many operations in txn request");
 }

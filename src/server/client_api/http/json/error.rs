@@ -25,7 +25,8 @@ pub enum SyntaxError {
 pub enum DecodeError {
     #[error("proto: unexpected EOF")]
     UnexpectedEof,
-    #[error("proto: exceeded max recursion depth")]
+    /// Only transactions can be nested without end, so this is the error that gRPC clients get.
+    #[error("{}", norn_node::Error::TooManyOps)]
     TooDeep,
     #[error("proto: field {field} has more than {items_max} items")]
     TooManyItems { field: String, items_max: usize },
