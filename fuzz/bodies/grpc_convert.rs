@@ -65,7 +65,7 @@ fn check_command(bytes: &[u8]) {
                 assert!(message.put.is_none() && message.txn.is_none() && message.alarm.is_none());
             }
         }
-        Err(CommandError::Malformed(_)) => {}
+        Err(CommandError::Malformed(_) | CommandError::TxnTooDeep) => {}
     }
 }
 

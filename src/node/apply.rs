@@ -117,7 +117,7 @@ pub(crate) fn txn<R: Reader>(
     message: &pb::TxnRequest,
     mut reads: ResponseReads,
 ) -> Result<Response, Error> {
-    let request = convert::txn_request(message)?;
+    let request = convert::txn_request(message);
     state.check_txn(caller, &request)?;
 
     raise_alarm_if_over_quota(turn, state, proposals, txn_cost(message));

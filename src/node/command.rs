@@ -11,7 +11,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 
 use crate::auth::{AuthCall, AuthRequest, Caller};
 use crate::command::v2_request::V2Request;
-use crate::encoding::nested_txn;
+use crate::encoding::nested_txn::{self, LOGGED_TXN_DEPTH_MAX, TxnDecodeError};
 
 /// Header of a command: the requesting user, and the request id by which a member finds the call
 /// that waits for this entry.
@@ -54,6 +54,8 @@ pub enum Command {
 pub enum CommandError {
     Malformed(String),
     Empty,
+    /// A transaction is nested more deeply than etcd 3.7 can decode.
+    TxnTooDeep,
 }
 
 impl std::fmt::Display for CommandError {
@@ -61,11 +63,26 @@ impl std::fmt::Display for CommandError {
         match self {
             CommandError::Malformed(reason) => write!(f, "not a raft request: {reason}"),
             CommandError::Empty => f.write_str("raft request without content"),
+            CommandError::TxnTooDeep => write!(
+                f,
+                "its transaction is nested more than {LOGGED_TXN_DEPTH_MAX} deep. Lower \
+                 --max-txn-ops on the etcd members, save a snapshot from one that has applied \
+                 the entry, and restore the cluster from it"
+            ),
         }
     }
 }
 
 impl std::error::Error for CommandError {}
+
+impl From<TxnDecodeError> for CommandError {
+    fn from(error: TxnDecodeError) -> CommandError {
+        match error {
+            TxnDecodeError::Malformed(error) => CommandError::Malformed(error.to_string()),
+            TxnDecodeError::TooDeep => CommandError::TxnTooDeep,
+        }
+    }
+}
 
 /// The field number of the header in etcd's `InternalRaftRequest`.
 const HEADER: u32 = 100;
@@ -163,9 +180,7 @@ impl Command {
                     pb::RequestHeader::decode(body).map_err(malformed)?;
                 header = CommandHeader { id, username, auth_revision };
             } else if field == TXN {
-                let txn = nested_txn::decode(body);
-                let txn = txn.map_err(|error| CommandError::Malformed(error.to_string()))?;
-                command = Some(Command::Txn(txn));
+                command = Some(Command::Txn(nested_txn::decode(body, LOGGED_TXN_DEPTH_MAX)?));
             } else if let Some(decoded) = Command::decode_body(field, body).map_err(malformed)? {
                 command = Some(decoded);
             }
@@ -305,6 +320,23 @@ mod tests {
             assert_eq!(bytes, message.encode_to_vec());
             assert_eq!(Command::decode(bytes), Ok((header.clone(), command)));
         }
+    }
+
+    #[test]
+    fn a_logged_transaction_is_decoded_up_to_the_depth_that_etcd_decodes() {
+        let embed = |field, message: Vec<u8>| {
+            let mut outer = Vec::new();
+            prost::encoding::bytes::encode(field, &message, &mut outer);
+            outer
+        };
+        let error_at = move |depth| {
+            let txn = (0..depth).fold(Vec::new(), |inner, _| embed(2, embed(4, inner)));
+            Command::decode(embed(TXN, txn).into()).err()
+        };
+
+        let thread = std::thread::Builder::new().stack_size(crate::APPLY_STACK_BYTES);
+        let errors = thread.spawn(move || [5_000, 5_001].map(error_at)).unwrap().join().unwrap();
+        assert_eq!(errors, [None, Some(CommandError::TxnTooDeep)]);
     }
 
     #[test]

@@ -150,7 +150,9 @@ pub use command::{Command, CommandError, CommandHeader, OPS};
 pub use config::layout::LINEAGE_FILE;
 pub use config::limits::Limits;
 pub use config::{AutoCompaction, Config, Start, effective_quota};
-pub use encoding::nested_txn::{TXN_DEPTH_MAX, decode_txn_request, decode_txn_response};
+pub use encoding::nested_txn::{
+    APPLY_STACK_BYTES, TXN_DEPTH_MAX, decode_txn_request, decode_txn_response,
+};
 pub use encoding::wire::{Header, Writer};
 pub use error::boot::BootError;
 pub use error::{Code, Error};

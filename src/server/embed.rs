@@ -119,7 +119,8 @@ impl Server {
 
         let name = format!("norn {}", config.name);
         let run = move || serve::run_embedded(config, log, owner);
-        let spawned = std::thread::Builder::new().name(name).spawn(run);
+        let builder = std::thread::Builder::new().stack_size(norn_node::APPLY_STACK_BYTES);
+        let spawned = builder.name(name).spawn(run);
         let thread = spawned.expect("failed to spawn the server thread");
 
         Server { thread: Some(thread), events, stop, commands, links, resume: None }

@@ -11,7 +11,7 @@ use norn_server::config::flags::{self, FlagValues, FlagsError, ParseArgsError};
 use norn_server::config::{MemberConfig, default_host};
 use norn_server::log::{Level, Log, LogError, Value};
 use norn_server::panic_hook;
-use norn_server::platform::open_files;
+use norn_server::platform::{open_files, stack};
 use norn_server::proxies::{grpc_proxy, tcp_gateway};
 use norn_server::serve::{self, ProcessExit};
 
@@ -123,6 +123,7 @@ fn run(args: &[String], variables: Vec<(String, String)>) -> ProcessExit {
         return ProcessExit::Code(1);
     };
     config.connections_max = open_files::raise_limit();
+    stack::raise_limit();
     log.run_non_blocking(|| serve::run_member(config, log.clone()))
 }
 

@@ -6,7 +6,12 @@ use norn_utl::cli::flag_defaults::cli_spec;
 use norn_utl::commands::{Context, run};
 
 fn main() {
-    norn_command::program::run("nornutl", "etcdutl", start);
+    // Commands decode and replay the log, for which the main thread's stack may be too small.
+    let builder = std::thread::Builder::new().stack_size(norn_node::APPLY_STACK_BYTES);
+    let program = builder.spawn(|| norn_command::program::run("nornutl", "etcdutl", start));
+
+    let Err(panic) = program.expect("failed to spawn the program's thread").join();
+    std::panic::resume_unwind(panic);
 }
 
 fn start(program: &str, words: &[String]) -> CommandResult {

@@ -88,7 +88,7 @@ pub(crate) fn txn<R: Reader>(
     let message = decode_txn_request(body.clone(), turn.config.txn_ops_max)?;
     check_quota(turn, state, &mut calls.proposals, txn_cost(&message))?;
 
-    let request = convert::txn_request(&message)?;
+    let request = convert::txn_request(&message);
     norn_mvcc::check_txn(&request, turn.config.txn_ops_max)?;
 
     // Large comparisons of a read are evaluated between turns, which prefetch their own values.

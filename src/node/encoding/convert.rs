@@ -8,7 +8,6 @@ use pb::request_op::Request as OpRequest;
 use prost::Message;
 
 use crate::Error;
-use crate::encoding::nested_txn::TXN_DEPTH_MAX;
 use crate::encoding::wire::{Header, LengthPrefixFn, Writer, field_bytes};
 
 pub(crate) fn range_request(message: &pb::RangeRequest) -> Result<mvcc::RangeRequest, Error> {
@@ -65,28 +64,17 @@ pub(crate) fn delete_request(message: &pb::DeleteRangeRequest) -> mvcc::DeleteRe
     }
 }
 
-pub(crate) fn txn_request(message: &pb::TxnRequest) -> Result<mvcc::TxnRequest, Error> {
-    txn_at_depth(message, 0)
-}
-
-fn txn_at_depth(message: &pb::TxnRequest, depth: usize) -> Result<mvcc::TxnRequest, Error> {
-    if depth > TXN_DEPTH_MAX {
-        return Err(Error::TooManyOps);
-    }
-
-    let convert_branch = |ops: &[pb::RequestOp]| -> Result<Vec<mvcc::Op>, Error> {
-        ops.iter().map(|op| op_at_depth(op, depth)).collect()
-    };
-    Ok(mvcc::TxnRequest {
+/// Converts a transaction, whose depth the decoder has limited.
+pub(crate) fn txn_request(message: &pb::TxnRequest) -> mvcc::TxnRequest {
+    mvcc::TxnRequest {
         compare: message.compare.iter().map(compare).collect(),
-        success: convert_branch(&message.success)?,
-        failure: convert_branch(&message.failure)?,
-    })
+        success: message.success.iter().map(txn_op).collect(),
+        failure: message.failure.iter().map(txn_op).collect(),
+    }
 }
 
-/// Converts an operation of a transaction that is nested `depth` levels deep.
-fn op_at_depth(op: &pb::RequestOp, depth: usize) -> Result<mvcc::Op, Error> {
-    Ok(match &op.request {
+fn txn_op(op: &pb::RequestOp) -> mvcc::Op {
+    match &op.request {
         // etcd reports an empty operation with this error.
         None => mvcc::Op::Bad(mvcc::CheckError::KeyNotFound),
         // An invalid range is reported in operation order, so that an earlier error takes
@@ -98,8 +86,8 @@ fn op_at_depth(op: &pb::RequestOp, depth: usize) -> Result<mvcc::Op, Error> {
         },
         Some(OpRequest::RequestPut(put)) => mvcc::Op::Put(put_request(put)),
         Some(OpRequest::RequestDeleteRange(delete)) => mvcc::Op::Delete(delete_request(delete)),
-        Some(OpRequest::RequestTxn(txn)) => mvcc::Op::Txn(txn_at_depth(txn, depth + 1)?),
-    })
+        Some(OpRequest::RequestTxn(txn)) => mvcc::Op::Txn(txn_request(txn)),
+    }
 }
 
 fn compare(message: &pb::Compare) -> mvcc::Compare {

@@ -13,9 +13,37 @@ use prost::{DecodeError, Message};
 use super::txn_items::{self, NESTED_TXN};
 use crate::Error;
 
-/// Depth up to which transactions may be nested. Deeper ones are refused before anything recurses
-/// into them. etcd's default limit on operations allows as many levels.
+/// Depth up to which a client may nest transactions. Deeper ones are refused before anything
+/// recurses into them. etcd's default limit on operations allows as many levels.
 pub const TXN_DEPTH_MAX: usize = 128;
+/// Depth up to which a transaction in the log is applied. etcd proposes deeper ones than Norn if
+/// its `--max-txn-ops` is raised. Its decoder stops at 10,000 messages, and each level takes two.
+pub(crate) const LOGGED_TXN_DEPTH_MAX: usize = 5_000;
+/// The stack that a thread needs to decode, apply and drop any entry of the log. Each level of a
+/// transaction takes a part, whose size depends on the compiler, so this has a wide margin.
+pub const APPLY_STACK_BYTES: usize = 32 << 20;
+
+/// Why bytes were not decoded as a transaction.
+#[derive(Debug, PartialEq)]
+pub(crate) enum TxnDecodeError {
+    Malformed(DecodeError),
+    TooDeep,
+}
+
+impl From<DecodeError> for TxnDecodeError {
+    fn from(error: DecodeError) -> TxnDecodeError {
+        TxnDecodeError::Malformed(error)
+    }
+}
+
+impl From<TxnDecodeError> for Error {
+    fn from(error: TxnDecodeError) -> Error {
+        match error {
+            TxnDecodeError::Malformed(error) => Error::Malformed(error.to_string()),
+            TxnDecodeError::TooDeep => Error::TooManyOps,
+        }
+    }
+}
 
 /// Decodes a client's transaction, after counting its parts. `ops_max` is `--max-txn-ops`, or 0.
 ///
@@ -23,7 +51,7 @@ pub const TXN_DEPTH_MAX: usize = 128;
 /// It is malformed, has too many parts, or is nested too deeply.
 pub fn decode_txn_request(body: Bytes, ops_max: usize) -> Result<TxnRequest, Error> {
     txn_items::check_count(&body, ops_max)?;
-    decode(body)
+    Ok(decode(body, TXN_DEPTH_MAX)?)
 }
 
 /// Decodes the response to a transaction.
@@ -31,7 +59,7 @@ pub fn decode_txn_request(body: Bytes, ops_max: usize) -> Result<TxnRequest, Err
 /// # Errors
 /// It is malformed, or is nested too deeply.
 pub fn decode_txn_response(body: Bytes) -> Result<TxnResponse, Error> {
-    decode(body)
+    Ok(decode(body, TXN_DEPTH_MAX)?)
 }
 
 /// A message with lists of operations, each of which may be such a message again.
@@ -45,63 +73,52 @@ pub(crate) trait Nesting: Message + Default {
     fn with_nested<R>(op: &mut Self::Op, change: impl FnOnce(&mut Self) -> R) -> R;
 }
 
-pub(crate) fn decode<T: Nesting>(body: Bytes) -> Result<T, Error> {
+pub(crate) fn decode<T: Nesting>(body: Bytes, depth_max: usize) -> Result<T, TxnDecodeError> {
     let mut txn = T::default();
-    merge_txn(&mut txn, body, 0)?;
+    merge_txn(&mut txn, body, depth_max)?;
     Ok(txn)
 }
 
-fn merge_txn<T: Nesting>(txn: &mut T, mut body: Bytes, depth: usize) -> Result<(), Error> {
-    if depth > TXN_DEPTH_MAX {
-        return Err(Error::TooManyOps);
-    }
-
+fn merge_txn<T: Nesting>(
+    txn: &mut T,
+    mut body: Bytes,
+    levels_left: usize,
+) -> Result<(), TxnDecodeError> {
     while body.has_remaining() {
-        let (field, wire_type) = decode_key(&mut body).map_err(malformed)?;
+        let (field, wire_type) = decode_key(&mut body)?;
 
         match txn.ops(field) {
-            Some(ops) => ops.push(decode_op::<T>(take_message(wire_type, &mut body)?, depth)?),
-            None => merge_field(txn, field, wire_type, &mut body)?,
+            Some(ops) => {
+                ops.push(decode_op::<T>(take_message(wire_type, &mut body)?, levels_left)?)
+            }
+            None => txn.merge_field(field, wire_type, &mut body, DecodeContext::default())?,
         }
     }
     Ok(())
 }
 
-fn decode_op<T: Nesting>(mut body: Bytes, depth: usize) -> Result<T::Op, Error> {
+fn decode_op<T: Nesting>(mut body: Bytes, levels_left: usize) -> Result<T::Op, TxnDecodeError> {
     let mut op = T::Op::default();
 
     while body.has_remaining() {
-        let (field, wire_type) = decode_key(&mut body).map_err(malformed)?;
+        let (field, wire_type) = decode_key(&mut body)?;
 
         if field == NESTED_TXN {
             let nested = take_message(wire_type, &mut body)?;
-            T::with_nested(&mut op, |txn| merge_txn(txn, nested, depth + 1))?;
+            let levels_left = levels_left.checked_sub(1).ok_or(TxnDecodeError::TooDeep)?;
+            T::with_nested(&mut op, |txn| merge_txn(txn, nested, levels_left))?;
         } else {
-            merge_field(&mut op, field, wire_type, &mut body)?;
+            op.merge_field(field, wire_type, &mut body, DecodeContext::default())?;
         }
     }
     Ok(op)
 }
 
-fn merge_field(
-    message: &mut impl Message,
-    field: u32,
-    wire_type: WireType,
-    body: &mut Bytes,
-) -> Result<(), Error> {
-    message.merge_field(field, wire_type, body, DecodeContext::default()).map_err(malformed)
-}
-
 /// Removes an embedded message from the start of `body`, without decoding it.
-fn take_message(wire_type: WireType, body: &mut Bytes) -> Result<Bytes, Error> {
+fn take_message(wire_type: WireType, body: &mut Bytes) -> Result<Bytes, DecodeError> {
     let mut message = Bytes::new();
-    prost::encoding::bytes::merge(wire_type, &mut message, body, DecodeContext::default())
-        .map_err(malformed)?;
+    prost::encoding::bytes::merge(wire_type, &mut message, body, DecodeContext::default())?;
     Ok(message)
-}
-
-fn malformed(error: DecodeError) -> Error {
-    Error::Malformed(error.to_string())
 }
 
 impl Nesting for TxnRequest {
@@ -180,7 +197,7 @@ mod tests {
             changed[at] = byte;
 
             let expected = TxnRequest::decode(&changed[..]).ok();
-            assert_eq!(decode(changed.into()).ok(), expected, "{byte} at {at}");
+            assert_eq!(decode(changed.into(), TXN_DEPTH_MAX).ok(), expected, "{byte} at {at}");
         }
     }
 }

@@ -8,8 +8,10 @@ use norn_tests::cluster::initial_cluster;
 use norn_tests::command::{find_tool, server_path};
 use norn_tests::mvccpb::KeyValue;
 use norn_tests::poll::until_async;
+use norn_tests::raw_grpc::{Connection, frame_message};
 use norn_tests::req::*;
 use norn_tests::{Client, Cluster, Server, ServerSetup};
+use prost::Message as _;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Text in the log of both programs after a snapshot has replaced their state.
@@ -80,6 +82,43 @@ async fn an_etcd_data_directory_is_taken_over() {
         server.crash_and_restart();
         assert_eq!(server.client().hash_kv(0).await.unwrap().hash, after);
     }
+}
+
+/// An encoded transaction with a put at this depth. As a tree, it would overflow the test's stack.
+fn nested_put(depth: usize) -> Vec<u8> {
+    let embed = |field, message: Vec<u8>| {
+        let mut outer = Vec::new();
+        prost::encoding::bytes::encode(field, &message, &mut outer);
+        outer
+    };
+    let innermost = txn(vec![], vec![op_put(put("deep", "v"))], vec![]).encode_to_vec();
+
+    (0..depth).fold(innermost, |inner, _| embed(2, embed(4, inner)))
+}
+
+#[tokio::test]
+async fn the_deepest_transaction_that_etcd_commits_is_applied_and_replayed() {
+    let Some(etcd) = etcd_binary() else { return };
+    let named = |name: &str, setup| Server::prepare(ServerSetup { name: name.into(), ..setup });
+    let mut cluster = Cluster::bootstrap(vec![
+        named("n1", ServerSetup::with_binary(etcd).flag("--max-txn-ops=10000")),
+        named("n2", ServerSetup::default()),
+    ]);
+    cluster.leader().await;
+
+    let connection = Connection::open(&cluster.servers[0].client_address()).await.unwrap();
+    let mut call = connection.open_call("/etcdserverpb.KV/Txn", &[]).await;
+    call.send_data(frame_message(0, &nested_put(4_998)), true);
+    call.next().await.unwrap();
+
+    for _ in 0..2 {
+        let client = cluster.servers[1].client();
+        let found = until_async("a read", TIMEOUT, async || client.range(get("deep")).await.ok());
+        assert_eq!(found.await.count, 1);
+
+        cluster.servers[1].crash_and_restart();
+    }
+    cluster.assert_same_hash().await;
 }
 
 /// A cluster of two members that run `initial`. A member that runs `late` is added after so many
