@@ -89,7 +89,7 @@ fn merge_txn<T: Nesting>(
 
         match txn.ops(field) {
             Some(ops) => {
-                ops.push(decode_op::<T>(take_message(wire_type, &mut body)?, levels_left)?)
+                ops.push(decode_op::<T>(take_message(wire_type, &mut body)?, levels_left)?);
             }
             None => txn.merge_field(field, wire_type, &mut body, DecodeContext::default())?,
         }
