@@ -108,6 +108,34 @@ async fn a_user_shares_watches_and_cached_reads_until_access_is_revoked() {
 }
 
 #[tokio::test]
+async fn a_watch_may_become_busy_after_its_token_is_outdated() {
+    if server_is_etcd() {
+        return; // As above.
+    }
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(secret.path(), "the secret of the tokens").unwrap();
+    let flag = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", secret.path().display());
+    let (cluster, _proxy, client) = start_with_proxy(ServerSetup::default().flag(flag), &[]);
+
+    let member = cluster.servers[0].client();
+    enable_auth(&member).await;
+    let alice = authenticate(&member, "alice", "wonder").await.unwrap();
+    let (_, mut stream) = watch_as(&client, &alice).await;
+
+    // Any change to roles outdates all JWTs.
+    let root = authenticate(&member, "root", "secret").await.unwrap();
+    let role = AuthRoleAddRequest { name: "other".into() };
+    member.auth.clone().role_add(with_metadata("token", &root, role)).await.unwrap();
+    let root = authenticate(&member, "root", "secret").await.unwrap();
+
+    for _ in 0..5 {
+        let large = with_metadata("token", &root, put("a", &"v".repeat(100_000)));
+        member.kv.clone().put(large).await.unwrap();
+        assert_eq!(stream.message().await.unwrap().unwrap().events.len(), 1);
+    }
+}
+
+#[tokio::test]
 async fn name_in_the_proxys_certificate_gives_its_clients_no_rights() {
     if server_is_etcd() {
         return; // The member needs a flag that only Norn has.

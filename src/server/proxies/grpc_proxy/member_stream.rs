@@ -37,6 +37,7 @@ pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct MemberStream {
     state: RefCell<StreamState>,
     changed: Notify,
+    is_shared: bool,
 }
 
 #[derive(Default)]
@@ -50,7 +51,7 @@ struct StreamState {
     unsent: Vec<RequestUnion>,
     progress: Progress,
     is_avoided: bool,
-    /// Only a shared stream counts its load.
+    /// Only a stream whose watches can leave it counts its load.
     load: Option<StreamLoad>,
 }
 
@@ -70,14 +71,17 @@ struct Progress {
 }
 
 impl MemberStream {
-    /// A stream for many watches. Its busy ones are interrupted with `ResourceExhausted`.
-    pub(crate) fn shared() -> MemberStream {
-        let state = StreamState { load: Some(StreamLoad::default()), ..StreamState::default() };
-        MemberStream { state: RefCell::new(state), changed: Notify::new() }
+    /// A stream for many watches. Its busy ones are interrupted with `ResourceExhausted`, unless
+    /// they have a token. That may have expired, and they could then not be opened again.
+    pub(crate) fn shared(has_token: bool) -> MemberStream {
+        let load = (!has_token).then(StreamLoad::default);
+        let state = StreamState { load, ..StreamState::default() };
+
+        MemberStream { state: RefCell::new(state), changed: Notify::new(), is_shared: true }
     }
 
     pub(crate) fn is_shared(&self) -> bool {
-        self.state.borrow().load.is_some()
+        self.is_shared
     }
 
     pub(crate) fn watch_count(&self) -> usize {

@@ -77,7 +77,8 @@ impl MemberStreams {
             .get(headers)
             .and_then(|streams| streams.iter().rfind(has_room).cloned());
 
-        open.map_or_else(|| self.start(MemberStream::shared(), headers.clone()), Ok)
+        let has_token = headers.token.is_some();
+        open.map_or_else(|| self.start(MemberStream::shared(has_token), headers.clone()), Ok)
     }
 
     fn start(
