@@ -128,3 +128,26 @@ async fn a_watch_has_its_own_stream_while_it_is_busy() {
     setup.assert_overtakes(&mut quiet).await;
     setup.assert_catches_up_and_shares(&mut large).await;
 }
+
+#[tokio::test]
+async fn a_watch_that_becomes_busy_survives_a_compaction() {
+    let setup = Setup::start();
+    let mut large = setup.client.watch(watch("large")).await;
+    setup.relay.set_link(Link { delay: Duration::from_millis(300), bytes_per_second: None });
+
+    // The history is gone before the proxy has seen the first event.
+    let member = setup.server.client();
+    for _ in 0..5 {
+        member.put(put("large", &"v".repeat(70_000))).await.unwrap();
+    }
+    member.compact(6).await.unwrap();
+    member.put(put("large", "v")).await.unwrap();
+
+    let mut revisions = Vec::new();
+    while revisions.len() < 6 {
+        let response = large.next().await;
+        assert!(!response.canceled, "after the revisions {revisions:?}");
+        revisions.extend(response.events.into_iter().map(|event| event.kv.unwrap().mod_revision));
+    }
+    assert_eq!(revisions, [2, 3, 4, 5, 6, 7]);
+}

@@ -16,7 +16,7 @@ use norn_proto::etcdserverpb::watch_request::RequestUnion;
 use norn_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest, WatchResponse};
 use prost::Message as _;
 
-use super::stream_load::{StreamLoad, Verdict};
+use super::stream_load::StreamLoad;
 use super::watch_inbox::WatchInbox;
 use crate::client_api::grpc::streams::decode;
 use crate::connections::grpc_client::UpstreamStream;
@@ -51,8 +51,7 @@ struct StreamState {
     unsent: Vec<RequestUnion>,
     progress: Progress,
     is_avoided: bool,
-    /// Only a stream whose watches can leave it counts its load.
-    load: Option<StreamLoad>,
+    load: StreamLoad,
 }
 
 #[derive(Default)]
@@ -71,13 +70,9 @@ struct Progress {
 }
 
 impl MemberStream {
-    /// A stream for many watches. Its busy ones are interrupted with `ResourceExhausted`, unless
-    /// they have a token. That may have expired, and they could then not be opened again.
-    pub(crate) fn shared(has_token: bool) -> MemberStream {
-        let load = (!has_token).then(StreamLoad::default);
-        let state = StreamState { load, ..StreamState::default() };
-
-        MemberStream { state: RefCell::new(state), changed: Notify::new(), is_shared: true }
+    /// A stream for many watches.
+    pub(crate) fn shared() -> MemberStream {
+        MemberStream { is_shared: true, ..MemberStream::default() }
     }
 
     pub(crate) fn is_shared(&self) -> bool {
@@ -207,10 +202,6 @@ impl StreamState {
         }
         self.progress.asking.remove(&watch_id);
         self.progress.waiting.remove(&watch_id);
-
-        if let Some(load) = &mut self.load {
-            load.remove(watch_id);
-        }
     }
 
     /// Queues a progress request if one is due, and returns whether it did. It waits for all
@@ -240,13 +231,10 @@ impl StreamState {
                 self.deliver(watch_id, response, bytes);
             }
         } else if response.watch_id != NO_WATCH_ID {
-            let watch_id = response.watch_id;
-            let has_events = !response.events.is_empty();
-
-            self.deliver(watch_id, response, bytes);
-            if has_events {
-                self.evict_if_busy(watch_id, bytes);
+            if !response.events.is_empty() {
+                self.count_load(response.watch_id, bytes);
             }
+            self.deliver(response.watch_id, response, bytes);
         } else {
             for watch_id in std::mem::take(&mut self.progress.waiting) {
                 self.deliver(watch_id, response.clone(), bytes);
@@ -270,18 +258,11 @@ impl StreamState {
         self.cancel(watch_id);
     }
 
-    fn evict_if_busy(&mut self, watch_id: i64, bytes: usize) {
-        let Some(load) = &mut self.load else { return };
+    fn count_load(&mut self, watch_id: i64, bytes: usize) {
         let Some(inbox) = self.inboxes.get(&watch_id) else { return };
-        let busy = || Status::new(Code::ResourceExhausted, "the watch needs its own stream");
 
-        match load.count(watch_id, bytes, time::Instant::now()) {
-            Verdict::Stay => {}
-            Verdict::Leave => inbox.interrupt(busy()),
-            Verdict::Cancel => {
-                inbox.close(busy());
-                self.cancel(watch_id);
-            }
+        if self.load.count(watch_id, bytes, time::Instant::now()) {
+            inbox.is_busy.set(true);
         }
     }
 

@@ -77,8 +77,7 @@ impl MemberStreams {
             .get(headers)
             .and_then(|streams| streams.iter().rfind(has_room).cloned());
 
-        let has_token = headers.token.is_some();
-        open.map_or_else(|| self.start(MemberStream::shared(has_token), headers.clone()), Ok)
+        open.map_or_else(|| self.start(MemberStream::shared(), headers.clone()), Ok)
     }
 
     fn start(

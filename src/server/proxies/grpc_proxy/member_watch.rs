@@ -53,9 +53,9 @@ impl OpenError {
     }
 }
 
-/// Whether a watch that was interrupted with this status continues on its own stream. Either it is
-/// too busy, or a response beyond `--max-recv-bytes` has ended the stream without naming its watch.
-/// That watch then fails again, alone.
+/// Whether a watch that was interrupted with this status continues on its own stream. A response
+/// beyond `--max-recv-bytes` ends the stream without naming its watch, which then fails again
+/// alone.
 pub(crate) fn needs_own_stream(placement: Placement, status: &Status) -> bool {
     placement == Placement::Shared && status.code == Code::ResourceExhausted as u8
 }
@@ -140,12 +140,14 @@ impl MemberWatch {
         }
     }
 
-    /// Makes one attempt to open a watch on a shared stream, after the current revision.
-    pub(crate) async fn open_shared(
+    /// Makes one attempt to open a watch after the current revision. It reads no history, so a
+    /// compaction cannot affect it.
+    pub(crate) async fn open_successor(
         streams: &Rc<MemberStreams>,
         watch_key: &WatchKey,
+        placement: Placement,
     ) -> Result<MemberWatch, OpenError> {
-        MemberWatch::create(streams, watch_key, 0, Placement::Shared).await
+        MemberWatch::create(streams, watch_key, 0, placement).await
     }
 
     async fn create(
@@ -180,6 +182,11 @@ impl MemberWatch {
 
     pub(crate) fn placement(&self) -> Placement {
         if self.stream.is_shared() { Placement::Shared } else { Placement::Alone }
+    }
+
+    /// Whether the watch delays the others on its stream.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.stream.is_shared() && self.inbox.is_busy.get()
     }
 
     /// Whether the watch begins with events from the member's history.

@@ -12,7 +12,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_knobs::Knob;
 use norn_proto::etcdserverpb::WatchResponse;
+use prost::Message as _;
 
 use super::event_batches::event_revision;
 use super::member_stream::PROGRESS_TIMEOUT;
@@ -33,14 +35,19 @@ const SYNC_CHECK_INTERVAL: Duration = PROGRESS_TIMEOUT;
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a watch that is alone on its stream must be silent before it moves to a shared one.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
+/// Bytes that a busy watch may receive on a shared stream before it reaches its successor. Beyond
+/// them it reads the rest from the history, like a watch whose client is slow.
+const LEAVING_BYTES_MAX: Knob<usize> = Knob::new(4 << 20, 100..=4_000);
 
 /// Why a watch on a member is no longer read.
 enum WatchEnd {
     /// The member has cancelled it with this response.
     Canceled(Box<WatchResponse>),
     Interrupted(Status),
-    /// This watch on a shared stream continues it without a gap.
+    /// This watch on another stream continues it without a gap.
     Replaced(MemberWatch),
+    /// It is busy, and too far behind to go on delaying the other watches of its stream.
+    Lagging,
 }
 
 /// One upstream watch and its receivers.
@@ -204,6 +211,11 @@ impl SharedWatches {
                         self.cancel_receivers(shared, &canceled);
                     }
                 }
+                WatchEnd::Lagging => {
+                    placement = Placement::Alone;
+                    delay = None;
+                    drop(watch);
+                }
                 WatchEnd::Interrupted(status) if needs_own_stream(placement, &status) => {
                     placement = Placement::Alone;
                     delay = None;
@@ -266,9 +278,11 @@ impl SharedWatches {
         watch: &MemberWatch,
         previous: &mut Option<MemberWatch>,
     ) -> WatchEnd {
-        let mut may_move = watch.placement() == Placement::Alone;
+        let is_alone = watch.placement() == Placement::Alone;
+        let mut may_move = true;
+        let mut leaving_bytes = 0;
         let mut quiet_since = time::Instant::now();
-        // The watch on a shared stream that takes over once this one has reached its start.
+        // The watch on another stream that takes over once this one has reached its start.
         let mut successor: Option<MemberWatch> = None;
 
         shared.request_progress();
@@ -277,19 +291,29 @@ impl SharedWatches {
                 return WatchEnd::Replaced(successor);
             }
 
+            if leaving_bytes > LEAVING_BYTES_MAX.get() {
+                return WatchEnd::Lagging;
+            }
+            if may_move && watch.is_busy() {
+                // If the member refuses, as it does after the token has expired, the watch stays.
+                may_move = false;
+                successor = self.open_successor(shared, Placement::Alone).await.ok();
+                continue;
+            }
+
             let is_behind = !shared.is_synced.get() || successor.is_some();
             // These create their timers only when they are polled.
             let silence = async { time::sleep(SYNC_CHECK_INTERVAL).await };
             let shared_when_quiet = async move {
                 time::sleep(QUIET_PERIOD.saturating_sub(quiet_since.elapsed())).await;
-                MemberWatch::open_shared(&self.streams, &shared.watch_key).await
+                self.open_successor(shared, Placement::Shared).await
             };
 
             let received = select! {
                 () = shared.progress_requested.notified() => None,
                 response = watch.next() => Some(response),
                 () = silence, if is_behind => None,
-                opened = shared_when_quiet, if may_move && !is_behind => {
+                opened = shared_when_quiet, if is_alone && may_move && !is_behind => {
                     // A refusal usually means that the token has expired. The watch then stays.
                     may_move = !matches!(opened, Err(OpenError::Refused(_)));
                     successor = opened.ok();
@@ -306,9 +330,12 @@ impl SharedWatches {
                 }
                 Some(Ok(response)) => {
                     *previous = None;
-                    if !response.events.is_empty() {
+                    if is_alone && !response.events.is_empty() {
                         successor = None;
                         quiet_since = time::Instant::now();
+                    }
+                    if !is_alone && successor.is_some() {
+                        leaving_bytes += response.encoded_len();
                     }
 
                     let revision = response.header.unwrap_or_default().revision;
@@ -325,6 +352,14 @@ impl SharedWatches {
                 }
             }
         }
+    }
+
+    async fn open_successor(
+        &self,
+        shared: &SharedWatch,
+        placement: Placement,
+    ) -> Result<MemberWatch, OpenError> {
+        MemberWatch::open_successor(&self.streams, &shared.watch_key, placement).await
     }
 
     fn broadcast(&self, shared: &Rc<SharedWatch>, mut response: WatchResponse) {

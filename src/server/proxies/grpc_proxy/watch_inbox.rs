@@ -21,6 +21,8 @@ pub(crate) struct WatchInbox {
     interruption: RefCell<Option<Status>>,
     /// Whether no more responses arrive. A member that is only avoided may still send some.
     is_closed: Cell<bool>,
+    /// Whether the watch has received so much that it delays the others on its stream.
+    pub is_busy: Cell<bool>,
     changed: Notify,
 }
 
