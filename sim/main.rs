@@ -15,5 +15,10 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
 
-    command::execute_line(std::env::args()).into()
+    // Commands decode and replay entries, for which the main thread's stack may be too small.
+    let builder = std::thread::Builder::new().stack_size(norn_node::APPLY_STACK_BYTES);
+    let program = builder.spawn(|| command::execute_line(std::env::args()).into());
+
+    let ended = program.expect("failed to spawn the program's thread").join();
+    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
