@@ -52,7 +52,7 @@ impl Writer {
 
     /// Makes room for this many more bytes, and for the few numbers that may follow them.
     pub(crate) fn reserve(&mut self, bytes: usize) {
-        self.out.reserve_exact(bytes + HEADER_CAPACITY);
+        self.out.reserve(bytes + HEADER_CAPACITY);
     }
 
     pub fn finish(self) -> Bytes {

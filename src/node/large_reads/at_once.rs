@@ -138,7 +138,7 @@ impl Layout {
         let mut keys = 0;
         let mut values = 0;
         for pairs in self.pairs() {
-            let count = pairs.scan.keys_to_visit(view.store);
+            let count = pairs.keys_to_visit(view.store);
             let request = pairs.scan.request();
             keys += count;
             if !request.keys_only && !request.count_only {

@@ -1,7 +1,9 @@
 //! The layout of a response whose key-value pairs are not read yet.
 
+use std::sync::OnceLock;
+
 use bytes::Bytes;
-use norn_mvcc::{OpResult, RangeScan, TxnResult};
+use norn_mvcc::{OpResult, RangeScan, Store, TxnResult};
 
 use crate::encoding::convert::{self, revision_only_header};
 use crate::encoding::wire::{Header, Writer, field_bytes};
@@ -26,6 +28,19 @@ pub(super) struct Pairs {
     pub(super) kind: PairsKind,
     /// The encoded length of the pairs, as far as it was measured.
     pub(super) bytes: u64,
+    keys: OnceLock<usize>,
+}
+
+impl Pairs {
+    fn unread(scan: RangeScan, kind: PairsKind) -> Item {
+        Item::Pairs(Box::new(Pairs { scan, kind, bytes: 0, keys: OnceLock::new() }))
+    }
+
+    /// About how many keys the scan visits. They are counted once, because for a short scan that
+    /// takes a good part of the time of reading them.
+    pub(super) fn keys_to_visit(&self, store: &Store) -> usize {
+        *self.keys.get_or_init(|| self.scan.keys_to_visit(store))
+    }
 }
 
 /// The message that holds the pairs.
@@ -58,7 +73,7 @@ pub(crate) struct Layout(pub(super) Vec<Item>);
 impl Layout {
     /// A Range, Put or DeleteRange response. `head` has the fields before its pairs.
     pub(crate) fn flat(head: Bytes, kind: PairsKind, scan: RangeScan) -> Layout {
-        Layout(vec![Item::Encoded(head), Item::Pairs(Box::new(Pairs { scan, kind, bytes: 0 }))])
+        Layout(vec![Item::Encoded(head), Pairs::unread(scan, kind)])
     }
 
     /// A Txn response. Each of `scans` comes with the position of its operation, in ascending
@@ -97,7 +112,7 @@ impl Layout {
             let mut push = |field, kind, head| {
                 self.0.extend([Item::Open { field, bytes: 0 }, Item::Encoded(head)]);
                 if let Some(scan) = next_scan() {
-                    self.0.push(Item::Pairs(Box::new(Pairs { scan, kind, bytes: 0 })));
+                    self.0.push(Pairs::unread(scan, kind));
                 }
             };
 

@@ -9,7 +9,6 @@
 //! Large comparisons of a read-only transaction come first, and choose the scans.
 
 use std::mem::{Discriminant, discriminant};
-
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -205,11 +204,11 @@ impl LargeRange {
 
     /// Measures short scans together, because each step costs its host a switch of threads.
     fn measure_some<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
-        let mut keys_left = self.records_per_step;
+        let mut keys_left = self.records_per_step * KEYS_PER_RECORD;
 
         loop {
             let cost = self.layout.0[self.position..].iter().find_map(|item| match item {
-                Item::Pairs(pairs) => Some(cost_in_keys(&pairs.scan, view)),
+                Item::Pairs(pairs) => Some(cost_in_keys(pairs, view)),
                 _ => None,
             });
 
@@ -297,7 +296,7 @@ impl LargeRange {
                 Item::Open { field, bytes } => writer.begin_message(*field, *bytes),
                 Item::Close => {}
                 Item::Pairs(pairs) => {
-                    let cost = cost_in_keys(&pairs.scan, view);
+                    let cost = cost_in_keys(pairs, view);
                     let mut kvs = Vec::new();
                     let read = read_step(&mut pairs.scan, view, keys_left, &mut kvs)?;
                     writer
@@ -353,14 +352,14 @@ impl LargeRange {
 
 /// What a scan takes of a step that it shares with others. That is known only for the current
 /// revision, in the order of the keys.
-fn cost_in_keys<R: Reader>(scan: &RangeScan, view: &ReadView<'_, R>) -> usize {
-    let request = scan.request();
+fn cost_in_keys<R: Reader>(pairs: &Pairs, view: &ReadView<'_, R>) -> usize {
+    let request = pairs.scan.request();
     let is_current = request.revision <= 0 || request.revision == view.store.current();
 
     let is_in_order =
         request.sort_target == SortTarget::Key && request.sort_order != SortOrder::Descend;
 
-    if is_current && is_in_order { scan.keys_to_visit(view.store) + 1 } else { usize::MAX }
+    if is_current && is_in_order { pairs.keys_to_visit(view.store) + 1 } else { usize::MAX }
 }
 
 /// Appends up to `records` more pairs of a scan, within [`STEP_BYTES_MAX`]. Returns whether the
