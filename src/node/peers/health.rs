@@ -180,14 +180,12 @@ impl Health {
         }
 
         self.check_space(turn, log, state);
+        let awaits_store = self.is_contradicted || log.work.install.is_some();
         let condition = if self.disk.is_full(turn) || self.space.is_out() {
             Condition::Full
         } else if self.disk.is_stalled(turn) {
             Condition::Stalled
-        } else if self.is_contradicted
-            || log.work.install.is_some()
-            || state.applied < state.replay_until
-        {
+        } else if awaits_store || state.applied < state.replay_until {
             Condition::Repairing
         } else if self.disk.is_slow(turn) || turn.now < self.probation_until {
             Condition::Slow
@@ -196,7 +194,13 @@ impl Health {
         };
         if self.condition != condition {
             self.condition = condition;
-            let name = format!("{condition:?}").to_lowercase();
+            // The leader treats both alike, but a replay is part of every start, and no fault.
+            let is_replay = condition == Condition::Repairing && !awaits_store;
+            let name = if is_replay {
+                "replaying".to_owned()
+            } else {
+                format!("{condition:?}").to_lowercase()
+            };
             turn.info("member condition changed", vec![("condition", name)]);
         }
 
