@@ -1,5 +1,7 @@
 //! JWTs for `--auth-token=jwt,...`. A token names its user. Every member with the key accepts it,
 //! even after a restart. Any change to users or roles invalidates all tokens.
+//!
+//! etcd also signs with ES512, which `jsonwebtoken` lacks.
 
 mod verified;
 
