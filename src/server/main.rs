@@ -11,7 +11,7 @@ use norn_server::config::flags::{self, FlagValues, FlagsError, ParseArgsError};
 use norn_server::config::{MemberConfig, default_host};
 use norn_server::log::{Level, Log, LogError, Value};
 use norn_server::panic_hook;
-use norn_server::platform::{open_files, stack};
+use norn_server::platform::open_files;
 use norn_server::proxies::{grpc_proxy, tcp_gateway};
 use norn_server::serve::{self, ProcessExit};
 
@@ -123,8 +123,22 @@ fn run(args: &[String], variables: Vec<(String, String)>) -> ProcessExit {
         return ProcessExit::Code(1);
     };
     config.connections_max = open_files::raise_limit();
-    stack::raise_limit();
-    log.run_non_blocking(|| serve::run_member(config, log.clone()))
+    run_on_own_stack(config, log)
+}
+
+/// Runs the member on a thread whose stack suffices for every entry. The size of the main thread's
+/// stack depends on the host's limits.
+fn run_on_own_stack(config: MemberConfig, log: Log) -> ProcessExit {
+    let builder = std::thread::Builder::new().stack_size(norn_node::APPLY_STACK_BYTES);
+    let run = move || log.run_non_blocking(|| serve::run_member(config, log.clone()));
+
+    match builder.spawn(run) {
+        Ok(member) => member.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+        Err(error) => {
+            eprintln!("cannot start the member's thread: {error}");
+            ProcessExit::Code(1)
+        }
+    }
 }
 
 fn print_version() {

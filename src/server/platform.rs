@@ -9,6 +9,5 @@ pub mod open_files;
 pub(crate) mod os;
 pub(crate) mod received_file;
 pub mod runtime;
-pub mod stack;
 #[allow(dead_code, reason = "the simulated runtime has no use for it: there a panic ends the run")]
 pub(crate) mod supervisor;

@@ -1,5 +1,6 @@
 //! A server process: flags, log, signals, and restarts on the same ports and directory.
 
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -53,6 +54,19 @@ impl ServerSetup {
             variables: Vec::new(),
             dir: None,
         }
+    }
+
+    /// Settings for a server under resource limits. Each of `limits` has the arguments of one
+    /// `ulimit` command. The script that runs those is kept in `dir`.
+    pub fn with_limits(dir: &Path, limits: &[&str]) -> Self {
+        let commands: String = limits.iter().map(|limit| format!("ulimit {limit}\n")).collect();
+        let server = server_path();
+        let script = format!("#!/bin/sh\nset -e\n{commands}exec '{}' \"$@\"\n", server.display());
+
+        let path = dir.join("limited");
+        std::fs::write(&path, script).expect("a script");
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).expect("to be executed");
+        Self::with_binary(path)
     }
 
     /// Settings for a single member that elects itself quickly. Short timeouts are harmless without

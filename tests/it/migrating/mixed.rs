@@ -100,9 +100,11 @@ fn nested_put(depth: usize) -> Vec<u8> {
 async fn the_deepest_transaction_that_etcd_commits_is_applied_and_replayed() {
     let Some(etcd) = etcd_binary() else { return };
     let named = |name: &str, setup| Server::prepare(ServerSetup { name: name.into(), ..setup });
+    let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::bootstrap(vec![
         named("n1", ServerSetup::with_binary(etcd).flag("--max-txn-ops=10000")),
-        named("n2", ServerSetup::default()),
+        // The host's limit on the stack must not matter.
+        named("n2", ServerSetup::with_limits(dir.path(), &["-s 1024"])),
     ]);
     cluster.leader().await;
 

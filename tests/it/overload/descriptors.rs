@@ -2,10 +2,8 @@
 //! descriptors.
 
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use norn_tests::command::server_path;
 use norn_tests::http::try_exchange;
 use norn_tests::pb::RangeRequest;
 use norn_tests::poll::{until, until_async};
@@ -28,17 +26,12 @@ fn open_connections(address: &str, count: usize) -> Vec<TcpStream> {
 /// A setup for a server that starts with low limits. The soft limit is half the hard one, as on
 /// common distributions.
 fn low_fd_limit_setup(dir: &TempDir) -> ServerSetup {
-    let path = dir.path().join("limited");
-    let server = server_path();
-    let script = format!(
-        "#!/bin/sh\nset -e\nulimit -n {DESCRIPTORS}\nulimit -Sn {}\nexec '{}' \"$@\"\n",
-        DESCRIPTORS / 2,
-        server.display()
-    );
-    std::fs::write(&path, script).expect("a script");
-    std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).expect("to be executed");
+    let hard = format!("-n {DESCRIPTORS}");
+    let soft = format!("-Sn {}", DESCRIPTORS / 2);
+    let setup = ServerSetup::with_limits(dir.path(), &[&hard, &soft]);
+
     // With a snapshot every ten entries, the store opens files all the time.
-    ServerSetup::with_binary(path).with_short_timeouts().flag("--snapshot-count=10")
+    setup.with_short_timeouts().flag("--snapshot-count=10")
 }
 
 #[tokio::test]
