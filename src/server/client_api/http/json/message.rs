@@ -312,14 +312,16 @@ const LENIENT: GeneralPurposeConfig =
 
 /// Decodes base64 of either alphabet, with or without padding.
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    let alphabet: &Alphabet = if text.contains(['-', '_']) { &URL_SAFE } else { &STANDARD };
+    let has_either = |one, other| memchr::memchr2(one, other, text.as_bytes()).is_some();
+
+    let alphabet: &Alphabet = if has_either(b'-', b'_') { &URL_SAFE } else { &STANDARD };
     let padding = match text.len() % 4 {
         0 => DecodePaddingMode::RequireCanonical,
         _ => DecodePaddingMode::RequireNone,
     };
     let engine = GeneralPurpose::new(alphabet, LENIENT.with_decode_padding_mode(padding));
 
-    if text.contains(['\r', '\n']) {
+    if has_either(b'\r', b'\n') {
         return engine.decode(text.replace(['\r', '\n'], "")).ok();
     }
     engine.decode(text).ok()

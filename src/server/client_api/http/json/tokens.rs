@@ -85,8 +85,7 @@ impl<'a> Tokenizer<'a> {
 
         loop {
             let rest = text.get(at..).unwrap_or_default();
-            let len = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
-            let len = len.ok_or(DecodeError::UnexpectedEof)?;
+            let len = memchr::memchr2(b'"', b'\\', rest).ok_or(DecodeError::UnexpectedEof)?;
             let plain = str::from_utf8(&rest[..len])
                 .map_err(|_| DecodeError::InvalidUtf8 { at: self.position(start) })?;
             // A string without escapes is not copied.

@@ -1,5 +1,5 @@
-//! Splits a byte stream into JSON values, regardless of chunk boundaries. Each byte is scanned
-//! once. The errors are those of Go's encoding/json, which etcd's gateway uses.
+//! Splits a byte stream into JSON values, regardless of chunk boundaries. No chunk is scanned
+//! again. The errors are those of Go's encoding/json, which etcd's gateway uses.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -48,14 +48,16 @@ impl JsonSplitter {
             self.buffer.advance(blank);
         }
 
-        while let Some(byte) = self.buffer.get(self.scanned) {
+        loop {
+            self.scanned += self.scan.plain_text_len(&self.buffer[self.scanned..]);
+            let Some(byte) = self.buffer.get(self.scanned) else { return Ok(None) };
+
             match self.scan.step(*byte)? {
                 ScanStep::More => self.scanned += 1,
                 ScanStep::Ends => return Ok(Some(self.take(self.scanned + 1))),
                 ScanStep::Ended => return Ok(Some(self.take(self.scanned))),
             }
         }
-        Ok(None)
     }
 
     /// The last value, when no more bytes will come. Only the end of the input shows that a number
@@ -136,6 +138,21 @@ struct Scanner {
 }
 
 impl Scanner {
+    /// How many of the first `bytes` only continue a string, and so need no steps. Most of a large
+    /// request is one such run.
+    fn plain_text_len(&self, bytes: &[u8]) -> usize {
+        if self.expects != ScanState::InString {
+            return 0;
+        }
+        let run = &bytes[..memchr::memchr2(b'"', b'\\', bytes).unwrap_or(bytes.len())];
+
+        // The compiler uses vector instructions for a minimum, but not for a search.
+        match run.iter().copied().min() {
+            Some(..0x20) => run.iter().take_while(|byte| **byte >= 0x20).count(),
+            _ => run.len(),
+        }
+    }
+
     fn step(&mut self, byte: u8) -> Result<ScanStep, SyntaxError> {
         let next = match self.expects {
             ScanState::Value | ScanState::ElementOrEnd | ScanState::Key | ScanState::KeyOrEnd
