@@ -4,6 +4,7 @@
 //! repeated key, a second document, and an unknown key that looks like a security setting.
 
 mod ignored_keys;
+mod numbers;
 mod sections;
 
 use std::collections::BTreeMap;
@@ -22,10 +23,6 @@ use super::size;
 
 /// Largest file in bytes. A file with all settings has about 5,000.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 << 10;
-
-/// Maximum number of strings that look like out-of-range numbers. Each costs another parse of the
-/// file. About as many settings take free-form strings.
-const QUOTED_MAX: usize = 32;
 
 /// An error that ends the process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -209,35 +206,15 @@ fn repeated_key(key: &str) -> ConfigFileError {
 
 /// The first two YAML documents of a file that are not empty.
 fn read_documents(yaml: &str) -> Result<Vec<Value>, serde_saphyr::Error> {
-    let mut yaml = yaml.to_owned();
-    let mut quoted = 0;
-    loop {
-        let options = serde_saphyr::options! {
-            duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error,
-            // Go reads octal numbers by the rules of YAML 1.1.
-            legacy_octal_numbers: true,
-            with_snippet: false,
-        };
-        let mut bytes = yaml.as_bytes();
-        let documents = serde_saphyr::read_with_options(&mut bytes, options).take(2).collect();
+    let options = serde_saphyr::options! {
+        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error,
+        // Go reads octal numbers by the rules of YAML 1.1.
+        legacy_octal_numbers: true,
+        with_snippet: false,
+    };
+    let yaml = numbers::respell(yaml);
 
-        match documents {
-            // Go treats a token such as `12e4567` as a string, because it is out of range. It is
-            // quoted, and the file is parsed again.
-            Err(serde_saphyr::Error::NonFiniteFloat { value, location })
-                if value.ends_with(|last: char| last.is_ascii_digit()) && quoted < QUOTED_MAX =>
-            {
-                let start = usize::try_from(location.span().offset()).unwrap_or(usize::MAX);
-                let start = yaml.char_indices().nth(start).map_or(yaml.len(), |(at, _)| at);
-                if !yaml[start..].starts_with(&value) {
-                    return Err(serde_saphyr::Error::NonFiniteFloat { value, location });
-                }
-                yaml.replace_range(start..start + value.len(), &format!("'{value}'"));
-                quoted += 1;
-            }
-            documents => return documents,
-        }
-    }
+    serde_saphyr::read_with_options(&mut yaml.as_bytes(), options).take(2).collect()
 }
 
 /// The fields with their keys in lower case, because Go ignores the case of field names. They are
