@@ -178,7 +178,8 @@ fn list_files(root: &Path) -> io::Result<Vec<String>> {
                 // pass for the latest.
                 let dir = error.path().and_then(|path| path.strip_prefix(root).ok());
                 let manifest = dir.map(|dir| format!("{}/manifest", dir.display()));
-                names.push(manifest.filter(|name| Name::parse(name).is_some()).ok_or(error)?);
+                let manifest = manifest.filter(|name| Name::parse(name).is_some());
+                names.push(manifest.ok_or_else(|| with_path_and_cause(error))?);
                 continue;
             }
         };
@@ -189,6 +190,16 @@ fn list_files(root: &Path) -> io::Result<Vec<String>> {
         }
     }
     Ok(names)
+}
+
+/// The library's own message leaves out the cause.
+fn with_path_and_cause(error: walkdir::Error) -> io::Error {
+    match (error.path(), error.io_error()) {
+        (Some(path), Some(cause)) => {
+            io::Error::new(cause.kind(), format!("{}: {cause}", path.display()))
+        }
+        _ => error.into(),
+    }
 }
 
 fn is_foreign(root: &Path, path: &Path) -> bool {
@@ -210,6 +221,18 @@ fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_listing_names_its_path_and_cause() {
+        let root = tempfile::tempdir().unwrap();
+        let link = root.path().join("timeline-1");
+        std::os::unix::fs::symlink(&link, &link).unwrap();
+        let cause = fs::metadata(&link).unwrap_err();
+
+        let error = list_files(root.path()).unwrap_err();
+
+        assert_eq!(error.to_string(), format!("{}: {cause}", link.display()));
+    }
 
     /// A target in the directory `my disk`, with mount tables that the test writes.
     struct Machine(tempfile::TempDir);
