@@ -47,6 +47,8 @@ pub(crate) struct Health {
     pub(crate) space: SpaceMonitor,
     pub(crate) followers: Followers,
     pub(crate) condition: Condition,
+    /// Whether the condition is [`Condition::Repairing`] only because the WAL is being replayed.
+    is_replaying: bool,
     /// Whether a majority holds other data than this member's store.
     pub(crate) is_contradicted: bool,
     /// Whether part of an append has arrived since the last heartbeat response.
@@ -192,11 +194,13 @@ impl Health {
         } else {
             Condition::Healthy
         };
-        if self.condition != condition {
+
+        // The leader treats both alike, but a replay is part of every start, and no fault.
+        let is_replaying = condition == Condition::Repairing && !awaits_store;
+        if self.condition != condition || self.is_replaying != is_replaying {
             self.condition = condition;
-            // The leader treats both alike, but a replay is part of every start, and no fault.
-            let is_replay = condition == Condition::Repairing && !awaits_store;
-            let name = if is_replay {
+            self.is_replaying = is_replaying;
+            let name = if is_replaying {
                 "replaying".to_owned()
             } else {
                 format!("{condition:?}").to_lowercase()
