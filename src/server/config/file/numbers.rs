@@ -3,8 +3,9 @@
 
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
-/// Rewrites the scalars that look like numbers, so that any YAML parser reads them as Go does. The
-/// lines stay where they are. Text after a syntax error stays unchanged, for the parser to report.
+/// Rewrites the scalars on which the two rules differ, so that the parser reads them as Go does.
+/// The lines stay where they are. Text after a syntax error stays unchanged, for the parser to
+/// report.
 pub(super) fn respell(yaml: &str) -> String {
     let mut respelled = String::with_capacity(yaml.len());
     let mut copied = 0;
@@ -24,24 +25,24 @@ pub(super) fn respell(yaml: &str) -> String {
 }
 
 /// Go tries an integer of 64 bits, then a finite float, and otherwise keeps the text. `None` if the
-/// scalar is such an integer, or nothing like a number.
+/// parser gets the same result, so that its messages quote what the file says.
 fn unambiguous_spelling(scalar: &str) -> Option<String> {
-    let begins_with_digit =
-        scalar.trim_start_matches(['+', '-', '.']).starts_with(|c: char| c.is_ascii_digit());
-    let is_one_token = scalar.chars().all(|c| c.is_ascii_alphanumeric() || "+-._".contains(c));
-    if !begins_with_digit || !is_one_token {
+    let number = scalar.replace('_', "");
+    let unsigned = number.trim_start_matches(['+', '-']);
+    if scalar.starts_with('_') || !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
+        return None;
+    }
+    if norn_go::parse_int(&number).is_some() || norn_go::parse_uint(&number).is_some() {
         return None;
     }
 
-    let digits = scalar.replace('_', "");
-    if norn_go::parse_int(&digits).is_some() || norn_go::parse_uint(&digits).is_some() {
-        return None;
+    let is_decimal = unsigned.bytes().all(|byte| byte.is_ascii_digit());
+    let may_have_radix = unsigned.starts_with('0') && unsigned.chars().all(char::is_alphanumeric);
+    match number.parse::<f64>() {
+        Ok(float) if float.is_finite() => is_decimal.then(|| format!("{float:e}")),
+        Ok(_) => Some(format!("'{scalar}'")),
+        Err(_) => may_have_radix.then(|| format!("'{scalar}'")),
     }
-
-    Some(match digits.parse::<f64>() {
-        Ok(float) if float.is_finite() => format!("{float:e}"),
-        _ => format!("'{scalar}'"),
-    })
 }
 
 #[cfg(test)]
@@ -70,7 +71,7 @@ mod tests {
 
     #[test]
     fn other_text_is_unchanged() {
-        let yaml = "# 080\na: '080'\nb: !!str 080\nc: |\n  080\nd: 080 1e999\ne: [1, -.inf]\nf: [";
+        let yaml = "# 080\na: '080'\nb: !!str 080\nc: |\n  080\nd: 080 1e999\ne: [1, 3.10, .5_, 1a, -.inf]\nf: [";
 
         assert_eq!(super::respell(yaml), yaml);
     }
