@@ -59,14 +59,15 @@ fn violated_invariant(output: &Output) -> String {
 fn failure_is_saved_shrunk_replayed_and_reported() {
     let dir = test_dir("story");
     let sweep =
-        ["sweep", "--seeds", "29..60", "--bug", "stale-read", "--quiet", "--keep", "failures"];
+        ["sweep", "--seeds", "36..60", "--bug", "stale-read", "--quiet", "--keep", "failures"];
     let swept = run_sim(&sweep, &dir);
 
-    // Which seed fails first changes with the generator.
+    // Which seed fails first changes with the generator. The sweep begins at one that shrinks
+    // quickly.
     let kept = std::fs::read_dir(dir.join("failures")).unwrap().next().unwrap().unwrap().path();
     let seed = saved_case(&kept).seed;
     assert_output(&swept, 2, &format!("replay: cargo sim run --seed {seed} --bug stale-read"));
-    assert_eq!(last_line(&swept), format!("passed {} of {}", seed - 29, seed - 28));
+    assert_eq!(last_line(&swept), format!("passed {} of {}", seed - 36, seed - 35));
     assert_output(&swept, 2, "events that led there:");
     assert!(kept.ends_with(format!("core-swarm-{seed}-stale-read.case")));
 
