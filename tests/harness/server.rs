@@ -7,8 +7,10 @@ use std::process::{Command, ExitStatus};
 use std::thread;
 use std::time::Duration;
 
-use norn_faults::process::{MemberFlags, MissingLine, READY_LINE, ServerProcess, server_command};
-use rustix::process::{Pid, Signal, kill_process};
+use norn_faults::process::{
+    MemberFlags, MissingLine, READY_LINE, ServerProcess, server_command, signal_child,
+};
+use rustix::process::{Pid, Signal};
 use tempfile::TempDir;
 
 use crate::client::Client;
@@ -298,7 +300,7 @@ impl Server {
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(self.pid() as i32).expect("a process id is not 0");
         // An error means that the process has ended already, which the caller will notice.
-        let _ = kill_process(pid, signal);
+        let _ = signal_child(pid, signal);
     }
 
     /// Kills the process, as `kill -9` does.

@@ -8,12 +8,35 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::POLL;
 
 /// Both etcd and Norn log this when they start to serve.
 pub const READY_LINE: &str = "ready to serve client requests";
+
+/// The longest wait for a process to stop. A thread that hangs in the kernel stops only afterwards.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Sends a signal to a child process. After `SIGSTOP` it waits until all threads have stopped: the
+/// kernel wakes one thread, and the others work on until that one has run.
+///
+/// # Errors
+/// The process has exited, and was waited for.
+pub fn signal_child(child: Pid, signal: Signal) -> io::Result<()> {
+    kill_process(child, signal)?;
+    if signal != Signal::STOP {
+        return Ok(());
+    }
+
+    let stopped_or_exited = WaitIdOptions::STOPPED | WaitIdOptions::EXITED;
+    let options = stopped_or_exited | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while waitid(WaitId::Pid(child), options)?.is_none() && Instant::now() < deadline {
+        thread::sleep(POLL);
+    }
+    Ok(())
+}
 
 /// A command without this process's `ETCD_*` variables. Those of a real member, such as
 /// `ETCD_WAL_DIR`, would lead to its data.
@@ -149,7 +172,7 @@ impl ServerProcess {
     pub fn signal(&mut self, signal: Signal) {
         if self.exit_status().is_none() {
             // An error means that the process has just exited.
-            let _ = kill_process(Pid::from_child(&self.child), signal);
+            let _ = signal_child(Pid::from_child(&self.child), signal);
         }
     }
 
