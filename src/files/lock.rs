@@ -16,8 +16,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use norn_storage::{FileName, placeholder};
+use norn_storage::FileName;
 
+use crate::placeholder::is_placeholder_file;
 use crate::{DataDirPaths, entries, os};
 
 /// Delay between attempts to take a lock, as in etcd. A successor process loses at most this much
@@ -207,10 +208,7 @@ pub enum Presence {
 /// Locks etcd's database. The placeholder stays unlocked: an etcd would wait for the lock instead
 /// of failing at once.
 fn lock_database(path: &Path) -> Result<Option<File>, LockError> {
-    let has_its_length =
-        path.metadata().is_ok_and(|file| file.len() == placeholder::TEXT.len() as u64);
-    if has_its_length && std::fs::read(path).is_ok_and(|text| text == placeholder::TEXT.as_bytes())
-    {
+    if is_placeholder_file(path) {
         return Ok(None);
     }
     lock_if_exists(path)

@@ -1,6 +1,7 @@
 //! The server's lifecycle: startup, serving and graceful shutdown.
 
 mod data_dir;
+mod database_copies;
 pub(crate) mod error;
 mod flight;
 mod gate;
@@ -269,6 +270,12 @@ async fn run_once(
     // Install the signal handlers before logging "serving client traffic": operators may stop the
     // server as soon as they see that line.
     trigger.catch_signals().map_err(ServeError::Runtime)?;
+
+    // The copies need a signal, and those of an embedded server belong to its program.
+    if owner.is_none() {
+        database_copies::start(core).await;
+    }
+
     let addresses = client_listeners.serve();
     match owner {
         Some(owner) => owner.report_serving(addresses),

@@ -16,6 +16,9 @@ To make a backup: nornctl snapshot save FILE
 To go back to etcd: nornutl export
 ";
 
+/// The name under which a new placeholder is written.
+pub const TEMPORARY_NAME: &str = "tmp-placeholder";
+
 /// Whether `file` is the placeholder.
 pub fn is_placeholder(disk: &impl DiskRead, file: &FileName) -> Result<bool, DiskError> {
     Ok(disk.len(file)? == Some(TEXT.len() as u64) && disk.read_at(file, 0, TEXT.len())? == TEXT)
@@ -28,7 +31,7 @@ pub fn create(disk: &mut impl Disk, file: &FileName) -> Result<(), DiskError> {
         return Ok(());
     }
 
-    let tmp = file.parent().join("tmp-placeholder");
+    let tmp = file.parent().join(TEMPORARY_NAME);
     let ops = [
         DiskOp::Create { file: tmp.clone() },
         DiskOp::Write { file: tmp.clone(), offset: 0, data: Bytes::from_static(TEXT.as_bytes()) },

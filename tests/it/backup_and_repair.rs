@@ -4,6 +4,7 @@ pub(crate) mod contradiction;
 pub(crate) mod corruption;
 pub(crate) mod damage;
 pub(crate) mod damaged_etcd_database;
+pub(crate) mod database_copies;
 pub(crate) mod generated_salvage;
 pub(crate) mod new_addresses;
 pub(crate) mod offline;

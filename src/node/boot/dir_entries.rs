@@ -120,7 +120,7 @@ pub(super) fn was_imported(disk: &impl DiskRead, config: &Config) -> Result<bool
 /// Whether a file in the snapshot directory is a temporary file of Norn or etcd.
 pub(super) fn is_temporary(name: &str) -> bool {
     const OWN_PREFIXES: [&str; 4] =
-        [EXPORT_PREFIX, "tmp-received-", "partial-received-", "tmp-placeholder"];
+        [EXPORT_PREFIX, "tmp-received-", "partial-received-", placeholder::TEMPORARY_NAME];
 
     let is_etcds = name.strip_prefix("tmp").is_some_and(|rest| rest.parse::<u64>().is_ok());
     let is_of_tool = name.strip_prefix("db").is_some_and(|rest| rest.starts_with(TEMPORARY_INFIX));

@@ -1,21 +1,16 @@
 //! The placeholder that Norn keeps at `member/snap/db`, where etcd has its database. It is a text
 //! file, or an empty directory if an earlier version wrote it.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use norn_files::entries::parent;
-use norn_storage::placeholder::TEXT;
+use norn_files::placeholder::is_placeholder_file;
 
 use super::MemberError;
 
 /// Whether `path`, at which a database is expected, is a placeholder of either form.
 pub(crate) fn is_placeholder(path: &Path) -> bool {
-    let mut start = [0; TEXT.len()];
-    path.is_dir()
-        || (File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
-            && start == TEXT.as_bytes())
+    path.is_dir() || is_placeholder_file(path)
 }
 
 /// Resolves the path that a command operates on. Runbooks for etcd name `DATA/member/snap/db`,

@@ -96,6 +96,20 @@ pub mod signal {
             }
         }
     }
+
+    /// The signal that another process waits to open a file on which this one has a lease.
+    pub(crate) struct FileLeaseSignal(Signal);
+
+    impl FileLeaseSignal {
+        /// Catches the signal. Only the simulated runtime returns `None`.
+        pub(crate) fn catch() -> std::io::Result<Option<FileLeaseSignal>> {
+            Ok(Some(FileLeaseSignal(signal(SignalKind::io())?)))
+        }
+
+        pub(crate) async fn next(&mut self) {
+            self.0.recv().await;
+        }
+    }
 }
 
 /// Runs a program on this thread until it ends.

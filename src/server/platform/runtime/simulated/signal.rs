@@ -1,4 +1,4 @@
-//! The signal that asks a simulated process to shut down.
+//! The signals of a simulated process.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -34,5 +34,18 @@ impl ShutdownSignals {
             self.0.0.1.notified().await;
         }
         (15, "terminated")
+    }
+}
+
+/// No other process opens a simulated file, so this signal does not exist.
+pub(crate) enum FileLeaseSignal {}
+
+impl FileLeaseSignal {
+    pub(crate) fn catch() -> std::io::Result<Option<FileLeaseSignal>> {
+        Ok(None)
+    }
+
+    pub(crate) async fn next(&mut self) {
+        match *self {}
     }
 }

@@ -1,0 +1,100 @@
+//! Jobs that back etcd up by copying `member/snap/db`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use norn_tests::command::run;
+use norn_tests::poll::until;
+use norn_tests::req::put;
+use norn_tests::{Server, ServerSetup};
+
+use crate::backup_and_repair::offline::{assert_has_keys, fill, nornutl};
+use crate::backup_and_repair::salvage::path_str;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const COPIED_LINE: &str = "gave a database to a reader";
+
+fn database_of(server: &Server) -> PathBuf {
+    server.data_dir().join("member/snap/db")
+}
+
+fn copy(from: &Path, to: &Path) {
+    run(Command::new("cp").arg("-R").arg(from).arg(to), TIMEOUT).ok();
+}
+
+fn is_placeholder(content: &[u8]) -> bool {
+    content.starts_with(b"This is not a database.")
+}
+
+#[tokio::test]
+async fn each_copy_restores_the_writes_before_it() {
+    let server = Server::start();
+
+    for keys in [3, 7] {
+        fill(&server.client(), keys).await;
+        let backup = server.dir().join(format!("{keys}.db"));
+        copy(&database_of(&server), &backup);
+
+        let mut restored = Server::prepare(ServerSetup::single_member());
+        let data_dir = restored.data_dir();
+        let restore = ["snapshot", "restore", path_str(&backup), "--skip-hash-check"];
+        nornutl(&[&restore[..], &["--data-dir", path_str(&data_dir)]].concat()).ok();
+        restored.try_start().unwrap();
+        assert_has_keys(&restored.client(), keys).await;
+    }
+}
+
+#[tokio::test]
+async fn no_database_stays_in_the_directory() {
+    let mut server = Server::start();
+    fill(&server.client(), 3).await;
+    let database = database_of(&server);
+
+    assert!(!is_placeholder(&fs::read(&database).unwrap()));
+    server.kill();
+
+    assert!(is_placeholder(&fs::read(&database).unwrap()));
+}
+
+#[tokio::test]
+async fn member_starts_on_a_directory_that_was_copied_while_it_ran() {
+    let mut server = Server::start();
+    fill(&server.client(), 3).await;
+    let saved = server.dir().join("saved");
+    copy(&server.data_dir(), &saved);
+    server.client().put(put("later", "v")).await.unwrap();
+    server.kill();
+
+    fs::remove_dir_all(server.data_dir()).unwrap();
+    fs::rename(&saved, server.data_dir()).unwrap();
+    server.try_start().unwrap();
+
+    assert_has_keys(&server.client(), 3).await;
+}
+
+/// That is how etcd opens its database.
+#[test]
+fn writer_finds_the_placeholder_and_later_readers_a_database() {
+    let server = Server::start();
+    let database = database_of(&server);
+
+    let file = fs::File::options().read(true).write(true).open(&database).unwrap();
+    assert!(is_placeholder(std::io::read_to_string(file).unwrap().as_bytes()));
+
+    let has_data = || (!is_placeholder(&fs::read(&database).unwrap())).then_some(());
+    until("a reader to get a database", TIMEOUT, has_data);
+}
+
+#[test]
+fn nornutl_makes_no_running_member_write_a_database() {
+    let mut server = Server::start();
+    let database = database_of(&server);
+
+    let refused = nornutl(&["snapshot", "status", path_str(&database)]);
+    assert!(refused.stderr.contains("a server is running here"), "{refused:?}");
+
+    server.terminate();
+    assert_eq!(server.count_lines(COPIED_LINE), 0);
+}
