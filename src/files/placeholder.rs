@@ -6,13 +6,17 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use norn_storage::placeholder::{TEMPORARY_NAME, TEXT};
 
 use crate::{entries, os};
+
+/// This much of a database holds both of its meta pages, at any page size.
+const HEAD_BYTES: usize = 128 << 10;
 
 /// Whether the file is the placeholder. Its length decides, because opening it would make a running
 /// member write a database. A database consists of whole pages, so none has this length.
@@ -50,6 +54,7 @@ impl LeasedPlaceholder {
         let temporary = path.with_file_name(TEMPORARY_NAME);
         let file = entries::create_file(&temporary)?;
         let installed = os::take_write_lease(&file)
+            .and_then(|()| copy_permissions(path, &file))
             .and_then(|()| file.write_all_at(TEXT.as_bytes(), 0))
             // A crash must not leave an empty file, which etcd would initialize.
             .and_then(|()| file.sync_data())
@@ -61,6 +66,14 @@ impl LeasedPlaceholder {
         }
 
         Ok(Some(LeasedPlaceholder { path: path.to_owned(), file }))
+    }
+
+    /// Marks the file as modified, because programs such as `cp --update` skip an unchanged file.
+    ///
+    /// # Errors
+    /// The file system does not store the time.
+    pub fn touch(&self) -> io::Result<()> {
+        self.file.set_modified(SystemTime::now())
     }
 
     /// The access for which another process is waiting, if one is.
@@ -78,17 +91,31 @@ impl LeasedPlaceholder {
     /// The successor cannot be installed. The readers then get the placeholder.
     pub fn detach(self) -> io::Result<(DatabaseCopy, Option<LeasedPlaceholder>)> {
         let successor = LeasedPlaceholder::install(&self.path)?;
-        let copy = DatabaseCopy { file: self.file, len: 0, is_complete: false };
+        let copy = DatabaseCopy { file: self.file, len: 0, head: Vec::new() };
         Ok((copy, successor))
     }
 }
 
-/// The file for which readers wait. They go on when this is dropped.
+/// An operator may have let a backup job's group read the file.
+fn copy_permissions(from: &Path, to: &File) -> io::Result<()> {
+    let metadata = from.metadata()?;
+
+    // Only a member of the group can give it the file, and no other group may get its rights.
+    if fchown(to, None, Some(metadata.gid())).is_ok() {
+        to.set_permissions(metadata.permissions())?;
+    }
+    Ok(())
+}
+
+/// The file for which readers wait. They go on when this is dropped, when the member is killed, or
+/// when the kernel ends their wait. So it begins with the placeholder's text until it is complete,
+/// and no tool can take a part of a database for the whole.
 #[derive(Debug)]
 pub struct DatabaseCopy {
     file: File,
     len: u64,
-    is_complete: bool,
+    /// The first bytes of the database, which are written last.
+    head: Vec<u8>,
 }
 
 impl DatabaseCopy {
@@ -98,24 +125,42 @@ impl DatabaseCopy {
     /// The write fails, for example because the disk is full.
     pub fn append(&mut self, data: &[Bytes]) -> io::Result<()> {
         for bytes in data {
-            self.file.write_all_at(bytes, self.len)?;
+            if self.head.len() < HEAD_BYTES {
+                self.head.extend_from_slice(bytes);
+            } else {
+                self.file.write_all_at(bytes, self.len)?;
+            }
             self.len += bytes.len() as u64;
         }
         Ok(())
     }
 
     /// Lets the readers have the database.
-    pub fn complete(mut self) {
-        self.is_complete = true;
+    ///
+    /// # Errors
+    /// The write fails, for example because the disk is full.
+    pub fn complete(self) -> io::Result<()> {
+        self.file.write_all_at(&self.head, 0)
     }
 }
 
-impl Drop for DatabaseCopy {
-    /// Readers get the placeholder instead of a part of a database, because the tools recognise it.
-    fn drop(&mut self) {
-        if !self.is_complete {
-            let _ = self.file.set_len(TEXT.len() as u64);
-            let _ = self.file.write_all_at(TEXT.as_bytes(), 0);
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_begins_with_the_placeholder_until_it_is_complete() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        fs::write(&path, TEXT).unwrap();
+        let file = File::options().write(true).open(&path).unwrap();
+        let mut copy = DatabaseCopy { file, len: 0, head: Vec::new() };
+        let parts: Vec<Bytes> = (1..=5).map(|byte| vec![byte; HEAD_BYTES / 2].into()).collect();
+
+        copy.append(&parts).unwrap();
+        assert!(fs::read(&path).unwrap().starts_with(TEXT.as_bytes()));
+
+        copy.complete().unwrap();
+        assert!(fs::read(&path).unwrap() == parts.concat());
     }
 }

@@ -14,13 +14,17 @@ use crate::peers::export_reader::ExportError;
 use crate::platform::runtime::signal::FileLeaseSignal;
 use crate::platform::runtime::{disk, task, time};
 
-/// Linux lets a waiting reader go on after 45 seconds. It must not find a part of a database then.
+/// Linux lets a waiting reader go on after 45 seconds. A later database would be of no use to it.
 const COPY_TIMEOUT: Duration = Duration::from_secs(40);
 /// The free space that a copy needs, as a multiple of its length. The node may write the export to
 /// a file of its own too, and writes need space meanwhile.
 const SPACE_FACTOR: u64 = 3;
 /// The time that a writer gets to replace the placeholder, or to find that it is no database.
 const WRITER_DELAY: Duration = Duration::from_secs(1);
+/// The time until the next attempt to lease the placeholder, after a failure such as a full disk.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Interval at which the placeholder is marked as modified.
+const TOUCH_INTERVAL: Duration = Duration::from_secs(60);
 
 const REMEDY: &str = "make backups with `nornctl snapshot save`";
 
@@ -50,20 +54,21 @@ pub(super) async fn start(core: &Rc<Core>) {
     };
     let copies = DatabaseCopies { core: Rc::clone(core), path, signal };
 
-    let placeholder = copies.install().await;
-    task::spawn_local(async move {
-        let core = Rc::clone(&copies.core);
-        let served = async { copies.serve(placeholder?).await };
-        if let Err(error) = served.await {
-            log_no_copies(&core, &error);
-        }
-    });
+    let installed = copies.install().await;
+    task::spawn_local(copies.run(installed));
 }
 
 fn log_no_copies(core: &Core, error: &io::Error) {
     let error = error.to_string();
     let fields = [("error", (&error).into()), ("remedy", REMEDY.into())];
     core.log.warn("copies of member/snap/db will have no data", &fields);
+}
+
+/// Runs a file operation on a blocking thread, so that a slow disk does not hold the node.
+async fn in_background<T: Send + 'static>(
+    operation: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(operation).await?
 }
 
 struct DatabaseCopies {
@@ -75,20 +80,40 @@ struct DatabaseCopies {
 impl DatabaseCopies {
     async fn install(&self) -> io::Result<Option<LeasedPlaceholder>> {
         let path = self.path.clone();
-        tokio::task::spawn_blocking(move || LeasedPlaceholder::install(&path)).await?
+        in_background(move || LeasedPlaceholder::install(&path)).await
     }
 
-    /// Serves one reader after another, until an operator replaces the placeholder.
-    async fn serve(mut self, mut current: Option<LeasedPlaceholder>) -> io::Result<()> {
+    /// Serves readers until an operator replaces the placeholder, and starts again after a failure.
+    async fn run(mut self, mut installed: io::Result<Option<LeasedPlaceholder>>) {
+        let mut is_failure_logged = false;
+
+        loop {
+            is_failure_logged &= installed.is_err();
+            let served = async { self.serve(installed?).await };
+            let Err(error) = served.await else { return };
+
+            if !is_failure_logged {
+                log_no_copies(&self.core, &error);
+                is_failure_logged = true;
+            }
+
+            time::sleep(RETRY_DELAY).await;
+            installed = self.install().await;
+        }
+    }
+
+    async fn serve(&mut self, mut current: Option<LeasedPlaceholder>) -> io::Result<()> {
         while let Some(placeholder) = current {
             current = match placeholder.awaited_access()? {
-                None => {
-                    self.signal.next().await;
-                    Some(placeholder)
-                }
+                None => match time::timeout(TOUCH_INTERVAL, self.signal.next()).await {
+                    Ok(()) => Some(placeholder),
+                    Err(_) => {
+                        let touch = move || placeholder.touch().map(|()| placeholder);
+                        Some(in_background(touch).await?)
+                    }
+                },
                 Some(Access::Read) => {
-                    let detached = tokio::task::spawn_blocking(move || placeholder.detach());
-                    let (copy, successor) = detached.await??;
+                    let (copy, successor) = in_background(move || placeholder.detach()).await?;
                     self.copy_and_log(copy).await;
                     successor
                 }
@@ -131,12 +156,10 @@ impl DatabaseCopies {
         }
 
         while let Some(data) = export.read().await? {
-            let appended = tokio::task::spawn_blocking(move || copy.append(&data).map(|()| copy));
-            copy = appended.await.map_err(io::Error::from)??;
+            copy = in_background(move || copy.append(&data).map(|()| copy)).await?;
         }
 
-        // If the reader has gone, closing the file frees its space, which takes time.
-        tokio::task::spawn_blocking(move || copy.complete());
+        in_background(move || copy.complete()).await?;
         Ok(export.len())
     }
 }

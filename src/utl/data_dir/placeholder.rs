@@ -1,16 +1,26 @@
 //! The placeholder that Norn keeps at `member/snap/db`, where etcd has its database. It is a text
 //! file, or an empty directory if an earlier version wrote it.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use norn_files::entries::parent;
 use norn_files::placeholder::is_placeholder_file;
+use norn_storage::placeholder::TEXT;
 
 use super::MemberError;
 
 /// Whether `path`, at which a database is expected, is a placeholder of either form.
 pub(crate) fn is_placeholder(path: &Path) -> bool {
-    path.is_dir() || is_placeholder_file(path)
+    path.is_dir() || is_placeholder_file(path) || is_incomplete_copy(path)
+}
+
+/// Whether a member has begun to replace the placeholder with a database, and has not finished.
+fn is_incomplete_copy(path: &Path) -> bool {
+    let mut start = [0; TEXT.len()];
+    let read = File::open(path).and_then(|mut file| file.read_exact(&mut start));
+    read.is_ok() && start == TEXT.as_bytes()
 }
 
 /// Resolves the path that a command operates on. Runbooks for etcd name `DATA/member/snap/db`,

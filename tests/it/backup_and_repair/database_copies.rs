@@ -1,6 +1,7 @@
 //! Jobs that back etcd up by copying `member/snap/db`.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -26,6 +27,11 @@ fn copy(from: &Path, to: &Path) {
 
 fn is_placeholder(content: &[u8]) -> bool {
     content.starts_with(b"This is not a database.")
+}
+
+fn wait_until_readers_get_a_database(database: &Path) {
+    let has_data = || (!is_placeholder(&fs::read(database).unwrap())).then_some(());
+    until("a reader to get a database", TIMEOUT, has_data);
 }
 
 #[tokio::test]
@@ -83,8 +89,33 @@ fn writer_finds_the_placeholder_and_later_readers_a_database() {
     let file = fs::File::options().read(true).write(true).open(&database).unwrap();
     assert!(is_placeholder(std::io::read_to_string(file).unwrap().as_bytes()));
 
-    let has_data = || (!is_placeholder(&fs::read(&database).unwrap())).then_some(());
-    until("a reader to get a database", TIMEOUT, has_data);
+    wait_until_readers_get_a_database(&database);
+}
+
+#[test]
+fn reading_keeps_the_permissions_that_an_operator_has_set() {
+    let server = Server::start();
+    let database = database_of(&server);
+    fs::set_permissions(&database, fs::Permissions::from_mode(0o640)).unwrap();
+
+    assert!(!is_placeholder(&fs::read(&database).unwrap()));
+
+    assert_eq!(database.metadata().unwrap().permissions().mode() & 0o777, 0o640);
+}
+
+#[test]
+fn readers_get_a_database_again_after_a_failure() {
+    let mut server = Server::start();
+    let database = database_of(&server);
+    // The next placeholder cannot be written then, as on a full disk.
+    let obstacle = database.with_file_name("tmp-placeholder");
+    fs::create_dir(&obstacle).unwrap();
+
+    assert!(is_placeholder(&fs::read(&database).unwrap()));
+    server.wait_log("copies of member/snap/db will have no data");
+
+    fs::remove_dir(&obstacle).unwrap();
+    wait_until_readers_get_a_database(&database);
 }
 
 #[test]
