@@ -12,11 +12,16 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use norn_storage::placeholder::{TEMPORARY_NAME, TEXT};
+use rustix::fs::{XattrFlags, fsetxattr, getxattr};
 
 use crate::{entries, os};
 
 /// This much of a database holds both of its meta pages, at any page size.
 const HEAD_BYTES: usize = 128 << 10;
+/// The extended attribute that holds a file's access control list.
+const ACL_ATTRIBUTE: &str = "system.posix_acl_access";
+/// Linux's limit for an extended attribute.
+const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// Whether the file is the placeholder. Its length decides, because opening it would make a running
 /// member write a database. A database consists of whole pages, so none has this length.
@@ -96,15 +101,21 @@ impl LeasedPlaceholder {
     }
 }
 
-/// An operator may have let a backup job's group read the file.
+/// Keeps the access that an operator has given to a backup job, and gives none to anybody else.
 fn copy_permissions(from: &Path, to: &File) -> io::Result<()> {
     let metadata = from.metadata()?;
 
     // Only a member of the group can give it the file, and no other group may get its rights.
-    if fchown(to, None, Some(metadata.gid())).is_ok() {
-        to.set_permissions(metadata.permissions())?;
+    if fchown(to, None, Some(metadata.gid())).is_err() {
+        return Ok(());
     }
-    Ok(())
+
+    // With an ACL, the mode's bits for the group are only a mask. The ACL sets the mode too.
+    let mut acl = vec![0; ATTRIBUTE_BYTES_MAX];
+    match getxattr(from, ACL_ATTRIBUTE, &mut acl[..]) {
+        Ok(len) => Ok(fsetxattr(to, ACL_ATTRIBUTE, &acl[..len], XattrFlags::empty())?),
+        Err(_) => to.set_permissions(metadata.permissions()),
+    }
 }
 
 /// The file for which readers wait. They go on when this is dropped, when the member is killed, or

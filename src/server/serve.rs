@@ -250,11 +250,6 @@ async fn run_once(
     }
     member.start_corruption_checks(process.has_restarted);
 
-    // The copies need a signal, and those of an embedded server belong to its program.
-    if owner.is_none() {
-        database_copies::start(core).await;
-    }
-
     let (stop, stopped) = watch::channel(false);
     let client_listeners = listeners.serve_peers(core, config, stopped);
 
@@ -275,6 +270,13 @@ async fn run_once(
     // Install the signal handlers before logging "serving client traffic": operators may stop the
     // server as soon as they see that line.
     trigger.catch_signals().map_err(ServeError::Runtime)?;
+
+    // A member that has not caught up would give a valid database that lacks keys. The copies also
+    // need a signal, and those of an embedded server belong to its program.
+    if owner.is_none() {
+        database_copies::start(core).await;
+    }
+
     let addresses = client_listeners.serve();
     match owner {
         Some(owner) => owner.report_serving(addresses),

@@ -9,7 +9,8 @@ use std::time::Duration;
 use norn_tests::command::run;
 use norn_tests::poll::until;
 use norn_tests::req::put;
-use norn_tests::{Server, ServerSetup};
+use norn_tests::{Cluster, Server, ServerSetup};
+use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use crate::backup_and_repair::offline::{assert_has_keys, fill, nornutl};
 use crate::backup_and_repair::salvage::path_str;
@@ -101,6 +102,41 @@ fn reading_keeps_the_permissions_that_an_operator_has_set() {
     assert!(!is_placeholder(&fs::read(&database).unwrap()));
 
     assert_eq!(database.metadata().unwrap().permissions().mode() & 0o777, 0o640);
+}
+
+#[test]
+fn reading_keeps_an_acl() {
+    const ATTRIBUTE: &str = "system.posix_acl_access";
+    // The version, and the entries of `u::rw,u:4321:r,g::-,m::r,o::-` as tag, rights and ID.
+    const ACL: &[u8] = b"\x02\0\0\0\
+        \x01\0\x06\0\xff\xff\xff\xff\
+        \x02\0\x04\0\xe1\x10\0\0\
+        \x04\0\0\0\xff\xff\xff\xff\
+        \x10\0\x04\0\xff\xff\xff\xff\
+        \x20\0\0\0\xff\xff\xff\xff";
+    let server = Server::start();
+    let database = database_of(&server);
+    setxattr(&database, ATTRIBUTE, ACL, XattrFlags::empty()).unwrap();
+
+    assert!(!is_placeholder(&fs::read(&database).unwrap()));
+
+    let mut kept = [0; ACL.len()];
+    getxattr(&database, ATTRIBUTE, &mut kept[..]).unwrap();
+    assert_eq!(kept, ACL);
+}
+
+/// Its empty database would restore without an error.
+#[test]
+fn member_that_has_not_caught_up_gives_no_database() {
+    let mut cluster = Cluster::start(3);
+    cluster.servers.iter_mut().for_each(Server::kill);
+    let server = &mut cluster.servers[0];
+    server.wipe();
+
+    server.launch();
+    server.wait_log("became pre-candidate");
+
+    assert!(is_placeholder(&fs::read(database_of(server)).unwrap()));
 }
 
 #[test]
