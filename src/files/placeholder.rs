@@ -12,7 +12,8 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use norn_storage::placeholder::{TEMPORARY_NAME, TEXT};
-use rustix::fs::{XattrFlags, fsetxattr, getxattr};
+use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
+use rustix::io::Errno;
 
 use crate::{entries, os};
 
@@ -114,7 +115,15 @@ fn copy_permissions(from: &Path, to: &File) -> io::Result<()> {
     let mut acl = vec![0; ATTRIBUTE_BYTES_MAX];
     match getxattr(from, ACL_ATTRIBUTE, &mut acl[..]) {
         Ok(len) => Ok(fsetxattr(to, ACL_ATTRIBUTE, &acl[..len], XattrFlags::empty())?),
-        Err(_) => to.set_permissions(metadata.permissions()),
+        Err(Errno::NOTSUP) => to.set_permissions(metadata.permissions()),
+        Err(Errno::NODATA) => {
+            // The new file may have inherited an ACL from its directory.
+            match fremovexattr(to, ACL_ATTRIBUTE) {
+                Ok(()) | Err(Errno::NODATA) => to.set_permissions(metadata.permissions()),
+                Err(errno) => Err(errno.into()),
+            }
+        }
+        Err(errno) => Err(errno.into()),
     }
 }
 

@@ -11,12 +11,21 @@ use norn_tests::poll::until;
 use norn_tests::req::put;
 use norn_tests::{Cluster, Server, ServerSetup};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
+use rustix::io::Errno;
 
 use crate::backup_and_repair::offline::{assert_has_keys, fill, nornutl};
 use crate::backup_and_repair::salvage::path_str;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const COPIED_LINE: &str = "gave a database to a reader";
+const ACL_ATTRIBUTE: &str = "system.posix_acl_access";
+/// The version, and the entries of `u::rw,u:4321:r,g::-,m::r,o::-` as tag, rights and ID.
+const ACL: &[u8] = b"\x02\0\0\0\
+    \x01\0\x06\0\xff\xff\xff\xff\
+    \x02\0\x04\0\xe1\x10\0\0\
+    \x04\0\0\0\xff\xff\xff\xff\
+    \x10\0\x04\0\xff\xff\xff\xff\
+    \x20\0\0\0\xff\xff\xff\xff";
 
 fn database_of(server: &Server) -> PathBuf {
     server.data_dir().join("member/snap/db")
@@ -106,23 +115,28 @@ fn reading_keeps_the_permissions_that_an_operator_has_set() {
 
 #[test]
 fn reading_keeps_an_acl() {
-    const ATTRIBUTE: &str = "system.posix_acl_access";
-    // The version, and the entries of `u::rw,u:4321:r,g::-,m::r,o::-` as tag, rights and ID.
-    const ACL: &[u8] = b"\x02\0\0\0\
-        \x01\0\x06\0\xff\xff\xff\xff\
-        \x02\0\x04\0\xe1\x10\0\0\
-        \x04\0\0\0\xff\xff\xff\xff\
-        \x10\0\x04\0\xff\xff\xff\xff\
-        \x20\0\0\0\xff\xff\xff\xff";
     let server = Server::start();
     let database = database_of(&server);
-    setxattr(&database, ATTRIBUTE, ACL, XattrFlags::empty()).unwrap();
+    setxattr(&database, ACL_ATTRIBUTE, ACL, XattrFlags::empty()).unwrap();
 
     assert!(!is_placeholder(&fs::read(&database).unwrap()));
 
     let mut kept = [0; ACL.len()];
-    getxattr(&database, ATTRIBUTE, &mut kept[..]).unwrap();
+    getxattr(&database, ACL_ATTRIBUTE, &mut kept[..]).unwrap();
     assert_eq!(kept, ACL);
+}
+
+#[test]
+fn reading_adds_no_acl_from_the_directory() {
+    let server = Server::start();
+    let database = database_of(&server);
+    let directory = database.parent().unwrap();
+    setxattr(directory, "system.posix_acl_default", ACL, XattrFlags::empty()).unwrap();
+
+    assert!(!is_placeholder(&fs::read(&database).unwrap()));
+
+    let inherited = getxattr(&database, ACL_ATTRIBUTE, &mut [0; ACL.len()][..]);
+    assert_eq!(inherited, Err(Errno::NODATA));
 }
 
 /// Its empty database would restore without an error.
