@@ -5,6 +5,13 @@ pub(crate) use linux::{awaited_access, preallocate, take_write_lease, try_lock_a
 #[cfg(not(target_os = "linux"))]
 pub(crate) use macos::{awaited_access, preallocate, take_write_lease, try_lock_as_etcd};
 
+/// The purpose for which another process waits to open a leased file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    Read,
+    Write,
+}
+
 #[cfg(target_os = "linux")]
 mod linux {
     use std::fs::{File, TryLockError};
@@ -16,7 +23,7 @@ mod linux {
     use nix::libc;
     use rustix::fs::{FallocateFlags, fallocate};
 
-    use crate::placeholder::Access;
+    use super::Access;
 
     /// Allocates the first `len` bytes of a file. It never becomes shorter.
     pub(crate) fn preallocate(file: &File, len: u64) -> io::Result<()> {
@@ -75,7 +82,7 @@ mod macos {
     use rustix::fs::{FallocateFlags, fallocate};
     use rustix::io::Errno;
 
-    use crate::placeholder::Access;
+    use super::Access;
 
     /// The system allocates only after the end of a file, and rustix then sets the length. That
     /// would cut a longer file off.

@@ -15,6 +15,7 @@ use norn_storage::placeholder::{TEMPORARY_NAME, TEXT};
 use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
 use rustix::io::Errno;
 
+pub use crate::os::Access;
 use crate::{entries, os};
 
 /// This much of a database holds both of its meta pages, at any page size.
@@ -28,13 +29,6 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 /// member write a database. A database consists of whole pages, so none has this length.
 pub fn is_placeholder_file(path: &Path) -> bool {
     path.metadata().is_ok_and(|file| file.len() == TEXT.len() as u64)
-}
-
-/// The purpose for which another process waits to open a leased file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
-    Read,
-    Write,
 }
 
 /// A placeholder that no other process can open until this is dropped.
