@@ -45,6 +45,7 @@ impl FileLeaseSignal {
         Ok(None)
     }
 
+    #[allow(clippy::needless_pass_by_ref_mut, reason = "the real runtime needs it")]
     pub(crate) async fn next(&mut self) {
         match *self {}
     }
