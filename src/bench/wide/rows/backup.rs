@@ -18,6 +18,7 @@ const SAVED: Dataset = Dataset::new("/saved/", 3_000);
 /// The keys that are written while the backup follows the cluster.
 const CHANGED: Dataset = Dataset::new("/changed/", 3_000).with_puts_per_revision(10);
 const REVISION_METRIC: &str = "norn_backup_revision ";
+const SNAPSHOT_TIME_METRIC: &str = "norn_backup_snapshot_timestamp_seconds ";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) fn groups() -> Vec<Group> {
@@ -42,10 +43,12 @@ async fn follow(trial: &mut Trial) -> Outcome<Cost> {
 
     let mut changed = None;
     let write = async {
-        wait_for_revision(&address, saved.last_revision).await;
+        // The backup stores changes while it is still saving its first snapshot.
+        wait_for_metric(&address, SNAPSHOT_TIME_METRIC, 1).await;
+        wait_for_metric(&address, REVISION_METRIC, saved.last_revision).await;
 
         let stored = changed.insert(CHANGED.write(trial).await?);
-        wait_for_revision(&address, stored.last_revision).await;
+        wait_for_metric(&address, REVISION_METRIC, stored.last_revision).await;
         Ok(())
     };
     let line = format!(
@@ -58,15 +61,15 @@ async fn follow(trial: &mut Trial) -> Outcome<Cost> {
     Ok(cost)
 }
 
-/// Waits until the backup's metrics show that it has stored `revision`.
-async fn wait_for_revision(metrics_address: &str, revision: i64) {
-    let has_revision = |line: &str| {
-        let value = line.strip_prefix(REVISION_METRIC).and_then(|text| text.trim().parse().ok());
-        value.is_some_and(|stored: i64| stored >= revision)
+/// Waits until a metric of the backup has reached `minimum`.
+async fn wait_for_metric(metrics_address: &str, metric: &str, minimum: i64) {
+    let has_reached = |line: &str| {
+        let value = line.strip_prefix(metric).and_then(|text| text.trim().parse().ok());
+        value.is_some_and(|value: f64| value >= minimum as f64)
     };
 
     // The page is unavailable until the backup has started.
-    while !metrics(metrics_address).is_ok_and(|page| page.lines().any(has_revision)) {
+    while !metrics(metrics_address).is_ok_and(|page| page.lines().any(has_reached)) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
