@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -139,17 +140,21 @@ impl SegmentDirectories {
         });
     }
 
-    pub(crate) async fn remove(&self, id: TransferId) {
+    /// Removes a directory. If that fails, it expires again, like that of a broken transfer.
+    pub(crate) async fn remove(self: &Rc<Self>, id: TransferId) {
         self.states.borrow_mut().insert(id, TransferState::Removing);
         self.offsets.borrow_mut().remove(&id);
 
-        // If this fails, the next start finds the directory.
-        let _ = remove_segments(&self.data_dir, &id.dir(&store_dir())).await;
-        self.states.borrow_mut().remove(&id);
+        let removed = remove_segments(&self.data_dir, &id.dir(&store_dir())).await;
+        if removed.is_err_and(|error| error.kind() != ErrorKind::NotFound) {
+            self.interrupt(id);
+        } else {
+            self.states.borrow_mut().remove(&id);
+        }
     }
 
     /// Frees the space of all resumable transfers, because the current leader sends another one.
-    pub(crate) async fn remove_resumable(&self) {
+    pub(crate) async fn remove_resumable(self: &Rc<Self>) {
         let ids: Vec<TransferId> = self.states.borrow().keys().copied().collect();
 
         for id in ids {
