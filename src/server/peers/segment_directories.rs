@@ -22,6 +22,8 @@ use crate::platform::runtime::{self, task, time};
 const LIFETIME_FACTOR: u32 = 2;
 /// Interval at which a complete transfer is checked for whether the node still needs it.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Delay after a failed removal, for example on a full file system that copies on write.
+const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The directory of the store, which the received one will replace.
 pub(crate) fn store_dir() -> FileName {
@@ -140,17 +142,29 @@ impl SegmentDirectories {
         });
     }
 
-    /// Removes a directory. If that fails, it expires again, like that of a broken transfer.
+    /// Removes a directory, and tries again later if that fails.
     pub(crate) async fn remove(self: &Rc<Self>, id: TransferId) {
         self.states.borrow_mut().insert(id, TransferState::Removing);
         self.offsets.borrow_mut().remove(&id);
 
         let removed = remove_segments(&self.data_dir, &id.dir(&store_dir())).await;
+        // What is left must not be resumed, because its sync may have failed.
+        self.states.borrow_mut().remove(&id);
+
         if removed.is_err_and(|error| error.kind() != ErrorKind::NotFound) {
-            self.interrupt(id);
-        } else {
-            self.states.borrow_mut().remove(&id);
+            self.remove_later(id);
         }
+    }
+
+    /// Removes a directory after a delay, unless its transfer has begun anew by then.
+    fn remove_later(self: &Rc<Self>, id: TransferId) {
+        let directories = Rc::clone(self);
+        task::spawn_local(async move {
+            time::sleep(REMOVAL_RETRY_DELAY).await;
+            if directories.state(id).is_none() {
+                directories.remove(id).await;
+            }
+        });
     }
 
     /// Frees the space of all resumable transfers, because the current leader sends another one.
