@@ -95,6 +95,8 @@ const NOT_PROXIED: [&str; 3] = [SCRUB, TOP, "etcdserverpb.KV.RangeStream"];
 const TOKEN_TTL: Duration = Duration::from_secs(5);
 /// etcd removes expired tokens once a second.
 const EXPIRY_DELAY: Duration = Duration::from_secs(2);
+/// The proxy moves a watch to a shared stream after two quiet seconds. That renews its token once.
+const WATCH_MOVE_DELAY: Duration = Duration::from_secs(3);
 
 /// The errors that deny a caller.
 pub(crate) const DENIALS: [&str; 4] = [
@@ -356,7 +358,7 @@ async fn verdicts(program: &Path, uses_jwt: bool, is_norn: bool) -> Vec<Cell> {
     side.prepare("auth/user/delete", Some(&side.log_in("root")), json!({ "name": "deleted" }));
     let expired = side.log_in("root");
     open_watches.push(side.warm_proxy(Some(&expired)).await);
-    let expired_at = Instant::now() + TOKEN_TTL + EXPIRY_DELAY;
+    let expired_at = Instant::now() + WATCH_MOVE_DELAY + TOKEN_TTL + EXPIRY_DELAY;
 
     let before = side.state();
     let mut cells = Vec::new();
