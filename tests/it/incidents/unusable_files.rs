@@ -88,6 +88,17 @@ fn newest_checkpoint_term(data_dir: &std::path::Path) -> i64 {
     names.map(|name| name.term.cast_signed()).max().unwrap_or(0)
 }
 
+/// The term of a member's last change of role, as in "became follower at term 3".
+fn last_logged_term(server: &norn_tests::Server) -> i64 {
+    let term_of = |line: &String| {
+        let (_, change) = line.split_once(" became ")?;
+        let (_, rest) = change.split_once(" at term ")?;
+        rest.split_once('"')?.0.parse().ok()
+    };
+
+    server.lines().iter().rev().find_map(term_of).expect("a member logs its first role")
+}
+
 /// Only the third member, which is stopped, has the key `precious`. The others were rolled back,
 /// and have run `later_writes` in its place.
 fn site_with_rolled_back_majority(later_writes: &str, catch_up_entries: u64) -> Site {
@@ -110,16 +121,20 @@ fn site_with_rolled_back_majority(later_writes: &str, catch_up_entries: u64) -> 
     let survivors_term = loop {
         let term = site.header_field_at(2, "raft_term");
         if newest_checkpoint_term(&site.hosts[2].data_dir()) == term {
-            break term;
+            // In the other order, a handover could begin another term.
+            site.kill_hosts([0, 1]);
+            site.hosts[2].stop();
+
+            // On a busy machine, an election may have begun one all the same.
+            if last_logged_term(&site.hosts[2].server) == term {
+                break term;
+            }
+            site.start_hosts(0..3);
         }
 
         site.run_until_accepted(EQUAL_WRITES);
         equal_rounds += 1;
     };
-
-    // In the other order, a handover could begin another term.
-    site.kill_hosts([0, 1]);
-    site.hosts[2].stop();
 
     for host in &site.hosts[..2] {
         host.mount(&host.data_dir().with_extension("vm"));
