@@ -182,6 +182,7 @@ impl<R: Reader> Node<R> {
             NodeInput::DataLost { reason } => turn.fail_with_data_loss(&reason),
             NodeInput::FreeSpace { bytes } => self.on_free_space(bytes),
             NodeInput::Contradicted(is_contradicted) => self.set_contradicted(is_contradicted),
+            NodeInput::ClientsDisconnected => self.health.are_clients_disconnected = true,
             NodeInput::CopiesOnWrite => self.health.space.copies_on_write = true,
             NodeInput::FreeWalSpace { bytes } => self.tasks.reclaim.set_free_wal_space(bytes),
             NodeInput::TurnDuration { began, took_ms } => self.tasks.record_turn(began, took_ms),
@@ -313,9 +314,7 @@ impl<R: Reader> Node<R> {
         proposals.expire(turn, &log.raft, liveness, state);
         self.reads.expire(turn);
 
-        // No lease expires while the disk is blocked, because its renewal may wait for the disk.
-        // A contradicted member refuses renewals.
-        if self.health.disk.blocked_ticks() <= 1 && !self.health.is_contradicted {
+        if self.health.can_renew_leases() {
             self.leases.expire(turn, &log.raft, state, liveness, proposals);
         }
         state.auth.tick(turn.now);

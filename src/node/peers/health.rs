@@ -51,6 +51,8 @@ pub(crate) struct Health {
     is_replaying: bool,
     /// Whether a majority holds other data than this member's store.
     pub(crate) is_contradicted: bool,
+    /// Whether the server is stopping, and takes no more calls.
+    pub(crate) are_clients_disconnected: bool,
     /// Whether part of an append has arrived since the last heartbeat response.
     pub(crate) is_receiving: bool,
     /// The last member that asked for a vote, and until when that is reported to the leader.
@@ -66,6 +68,12 @@ pub(crate) struct Health {
 }
 
 impl Health {
+    /// Whether a client's renewal would take effect. No lease may expire otherwise. A renewal may
+    /// wait for a blocked disk, and a contradicted member refuses it.
+    pub(crate) fn can_renew_leases(&self) -> bool {
+        self.disk.blocked_ticks() <= 1 && !self.is_contradicted && !self.are_clients_disconnected
+    }
+
     pub(crate) fn campaigns_last(&self) -> bool {
         policy::campaigns_last(self.condition)
     }
