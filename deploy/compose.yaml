@@ -11,6 +11,8 @@ x-member: &member
   # The members share one image, which n1 builds.
   pull_policy: never
   restart: unless-stopped
+  # A stopping member writes a snapshot, for which the default of 10 seconds may be too short.
+  stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]
   command:

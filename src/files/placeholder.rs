@@ -11,12 +11,15 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use norn_storage::placeholder::{TEMPORARY_NAME, TEXT};
+use norn_storage::placeholder::{SNAPSHOT_TEXT, TEMPORARY_NAME, TEXT};
 use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
 use rustix::io::Errno;
 
+pub use self::appended_snapshot::AppendedSnapshot;
 pub use crate::os::Access;
 use crate::{entries, os};
+
+mod appended_snapshot;
 
 /// This much of a database holds both of its meta pages, at any page size.
 const HEAD_BYTES: usize = 128 << 10;
@@ -25,10 +28,28 @@ const ACL_ATTRIBUTE: &str = "system.posix_acl_access";
 /// Linux's limit for an extended attribute.
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
-/// Whether the file is the placeholder. Its length decides, because opening it would make a running
-/// member write a database. A database consists of whole pages, so none has this length.
+/// Whether the file is the placeholder, with or without appended data.
 pub fn is_placeholder_file(path: &Path) -> bool {
+    is_bare_placeholder(path) || begins_with(path, TEXT)
+}
+
+/// Whether the file is a placeholder to which a stopping member has appended a snapshot, or a part
+/// of one.
+pub fn has_appended_snapshot(path: &Path) -> bool {
+    !is_bare_placeholder(path) && begins_with(path, &[TEXT, SNAPSHOT_TEXT].concat())
+}
+
+/// The length decides, because opening the file would make a running member write a database. A
+/// database consists of whole pages, so none has this length.
+fn is_bare_placeholder(path: &Path) -> bool {
     path.metadata().is_ok_and(|file| file.len() == TEXT.len() as u64)
+}
+
+fn begins_with(path: &Path, text: &str) -> bool {
+    let mut start = vec![0; text.len()];
+    let read = File::open(path).and_then(|file| file.read_exact_at(&mut start, 0));
+
+    read.is_ok() && start == text.as_bytes()
 }
 
 /// A placeholder that no other process can open until this is dropped.
@@ -47,7 +68,7 @@ impl LeasedPlaceholder {
     /// # Errors
     /// The file cannot be written, or its file system has no leases.
     pub fn install(path: &Path) -> io::Result<Option<LeasedPlaceholder>> {
-        if !is_placeholder_file(path) {
+        if !is_bare_placeholder(path) {
             return Ok(None);
         }
 

@@ -20,6 +20,7 @@ mod waiting;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use self::database_copies::DatabaseCopies;
 use self::error::{RunError, ServeError};
 use self::listeners::Listeners;
 use self::owner::EmbedderLink;
@@ -253,14 +254,24 @@ async fn run_once(
     let (stop, stopped) = watch::channel(false);
     let client_listeners = listeners.serve_peers(core, config, stopped);
 
+    // The copies need a signal, and those of an embedded server belong to its program. A member
+    // without a quorum never gets ready, but it too must leave a snapshot when it is stopped.
+    let mut copies = if owner.is_none() { DatabaseCopies::start(core) } else { None };
+    if copies.is_some() {
+        trigger.catch_signals().map_err(ServeError::Runtime)?;
+    }
+
     // Clients are served only once the member has caught up.
     let clients = client_listeners.listeners.iter();
     let reached = runtime::select! {
         reached = member.wait_until_ready() => reached?,
         never = waiting::serve(clients, waiting) => match never {},
-        _ = trigger.requested() => {
+        signal = trigger.requested() => {
+            if let Some(copies) = copies {
+                copies.stop().await;
+            }
             core.close();
-            return Ok(CANCELLED);
+            return Ok(shutdown::outcome_for_signal(signal));
         }
     };
     if let Some(exit) = shutdown::outcome_for_phase(core, config, &reached, owner).await {
@@ -271,10 +282,8 @@ async fn run_once(
     // server as soon as they see that line.
     trigger.catch_signals().map_err(ServeError::Runtime)?;
 
-    // A member that has not caught up would give a valid database that lacks keys. The copies also
-    // need a signal, and those of an embedded server belong to its program.
-    if owner.is_none() {
-        database_copies::start(core).await;
+    if let Some(copies) = &mut copies {
+        copies.on_caught_up().await;
     }
 
     let addresses = client_listeners.serve();
@@ -283,7 +292,7 @@ async fn run_once(
         None => systemd::notify_and_log(&log),
     }
 
-    shutdown::run_until_stopped(core, config, &stop, trigger)
+    shutdown::run_until_stopped(core, config, &stop, trigger, copies)
         .await
         .map_err(ServeError::RestartMarkers)
 }

@@ -3,10 +3,14 @@
 //! Without it, an etcd that is started on Norn's directory would create an empty database and
 //! serve it. It is a regular file, because start scripts use `test -f member/snap/db` to ask
 //! whether a member has data. It is never empty, because etcd would initialize an empty file.
+//!
+//! A member that stops appends a [header](snapshot_header) and a snapshot, so that a copy of the
+//! file is a backup. The file still begins with [`TEXT`], so neither etcd nor Norn starts from it.
 
 use bytes::Bytes;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
+use crate::quarantine;
 
 /// Content of the file.
 pub const TEXT: &str = "This is not a database. Norn keeps its data in member/rev.
@@ -19,9 +23,59 @@ To go back to etcd: nornutl export
 /// The name under which a new placeholder is written.
 pub const TEMPORARY_NAME: &str = "tmp-placeholder";
 
-/// Whether `file` is the placeholder.
+/// The text that follows [`TEXT`] if a snapshot does. The ID of the stop completes its last line.
+pub const SNAPSHOT_TEXT: &str = "
+The exception is this file, to which a stopping member has appended a snapshot.
+To restore it: nornutl snapshot restore FILE
+Stop ID: ";
+
+/// The offset of an appended snapshot. The ID has 16 digits, and a line ending.
+pub const SNAPSHOT_OFFSET: usize = TEXT.len() + SNAPSHOT_TEXT.len() + 17;
+
+/// The name of the file beside the placeholder that has a copy of the appended header.
+pub const HEADER_COPY_NAME: &str = "db-header";
+
+/// What stands between [`TEXT`] and a snapshot. `stop_id` distinguishes it from earlier snapshots.
+pub fn snapshot_header(stop_id: u64) -> String {
+    format!("{SNAPSHOT_TEXT}{stop_id:016x}\n")
+}
+
+/// Whether `file` is the placeholder, with or without appended data.
 pub fn is_placeholder(disk: &impl DiskRead, file: &FileName) -> Result<bool, DiskError> {
-    Ok(disk.len(file)? == Some(TEXT.len() as u64) && disk.read_at(file, 0, TEXT.len())? == TEXT)
+    Ok(disk.len(file)? >= Some(TEXT.len() as u64) && disk.read_at(file, 0, TEXT.len())? == TEXT)
+}
+
+/// Removes the snapshot of the last stop, which the member's next write would make stale. Any other
+/// appended data may be an operator's only backup, so that file is moved into `quarantine_dir`, and
+/// its new name is returned.
+pub fn remove_snapshot(
+    disk: &mut impl Disk,
+    file: &FileName,
+    quarantine_dir: &FileName,
+) -> Result<Option<FileName>, DiskError> {
+    let text_len = TEXT.len() as u64;
+    if disk.len(file)? <= Some(text_len) || !is_placeholder(disk, file)? {
+        return Ok(None);
+    }
+
+    let header_len = SNAPSHOT_OFFSET - TEXT.len();
+    let header_copy = file.parent().join(HEADER_COPY_NAME);
+    let is_of_last_stop = disk.len(&header_copy)?.is_some()
+        && disk.read_at(&header_copy, 0, header_len)?
+            == disk.read_at(file, text_len, header_len)?;
+    if !is_of_last_stop {
+        return quarantine::move_into(disk, quarantine_dir, file).map(Some);
+    }
+
+    // Truncation keeps the file's permissions, and works on a full disk.
+    let ops = [
+        DiskOp::SetLen { file: file.clone(), len: text_len },
+        DiskOp::Sync { file: file.clone() },
+        DiskOp::Close { file: file.clone() },
+        DiskOp::Remove { file: header_copy },
+    ];
+    ops.iter().try_for_each(|op| disk.execute(op))?;
+    Ok(None)
 }
 
 /// Creates the placeholder, unless a file has its name. It replaces the empty directory that older

@@ -167,7 +167,9 @@ pub(super) fn find_unknown(
         let is_database = name == "db"
             || name.starts_with(TAKEN_OVER_DB_PREFIX)
             || name.starts_with(UNUSED_DB_PREFIX);
-        is_database || ends(name, &[".snap", ".snap.db", ".broken"])
+        is_database
+            || name == placeholder::HEADER_COPY_NAME
+            || ends(name, &[".snap", ".snap.db", ".broken"])
     })?;
 
     unknown.truncate(UNKNOWN_LISTED_MAX);

@@ -1,30 +1,32 @@
-//! Gives a current database to each process that reads `member/snap/db`, so that a backup job that
-//! copies etcd's database keeps working. [`norn_files::placeholder`] makes such a process wait.
+//! Keeps a backup job working that copies `member/snap/db`, where Norn has only a placeholder. A
+//! running member gives a database to each reader, and a stopping member appends a snapshot.
+
+mod last_snapshot;
+mod readers;
 
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_files::placeholder::{Access, DatabaseCopy, LeasedPlaceholder};
-use norn_node::Credentials;
+use norn_files::placeholder::LeasedPlaceholder;
+use norn_node::{Config, Credentials, NodeInput};
+use norn_storage::{Disk, DiskError, placeholder};
 
+use self::readers::Readers;
 use crate::event_loop::{Core, exports};
-use crate::peers::export_reader::ExportError;
+use crate::log::Log;
+use crate::peers::export_reader::{ExportError, ExportReader};
 use crate::platform::runtime::signal::FileLeaseSignal;
-use crate::platform::runtime::{disk, task, time};
+use crate::platform::runtime::sync::watch;
+use crate::platform::runtime::task::{self, JoinHandle};
+use crate::platform::runtime::{self, disk, time};
 
-/// Linux lets a waiting reader go on after 45 seconds. A later database would be of no use to it.
-const COPY_TIMEOUT: Duration = Duration::from_secs(40);
 /// The free space that a copy needs, as a multiple of its length. The node may write the export to
 /// a file of its own too, and writes need space meanwhile.
 const SPACE_FACTOR: u64 = 3;
-/// The time that a writer gets to replace the placeholder, or to find that it is no database.
-const WRITER_DELAY: Duration = Duration::from_secs(1);
-/// The time until the next attempt to lease the placeholder, after a failure such as a full disk.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Interval at which the placeholder is marked as modified.
-const TOUCH_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval at which a starting member checks whether it has replayed its WAL.
+const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 const REMEDY: &str = "make backups with `nornctl snapshot save`";
 
@@ -32,8 +34,8 @@ const REMEDY: &str = "make backups with `nornctl snapshot save`";
 enum CopyError {
     #[error("the disk has {free} free bytes, and a copy needs {needed}")]
     NoSpace { needed: u64, free: u64 },
-    #[error("the copy has taken more than {COPY_TIMEOUT:?}")]
-    Timeout,
+    #[error("the copy has taken more than {0:?}")]
+    Timeout(Duration),
     #[error(transparent)]
     Node(#[from] norn_node::Error),
     #[error(transparent)]
@@ -42,20 +44,127 @@ enum CopyError {
     Io(#[from] io::Error),
 }
 
-/// Leases the placeholder, and serves its readers from then on. A failure does not stop the member.
-pub(super) async fn start(core: &Rc<Core>) {
+/// Leaves a placeholder without a snapshot. This must precede the member's first write.
+pub(super) fn reset_placeholder(
+    disk: &mut impl Disk,
+    config: &Config,
+    log: &Log,
+) -> Result<(), DiskError> {
+    let file = config.etcd_database_file();
+
+    if let Some(kept) = placeholder::remove_snapshot(disk, &file, &config.quarantine_dir())? {
+        let fields = [
+            ("from", file.as_str().into()),
+            ("to", kept.as_str().into()),
+            ("reason", "it is not from this member's last stop; to restore it, use `nornutl snapshot restore`".into()),
+        ];
+        log.warn("moved to quarantine", &fields);
+    }
+
+    match placeholder::create(disk, &file) {
+        // A full disk must not prevent a start. The WAL is locked all the same.
+        Err(DiskError::NoSpace { .. }) => Ok(()),
+        created => created,
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Starting,
+    CaughtUp,
+    Stopping,
+}
+
+/// The task that serves the placeholder's readers. No failure of it stops the member.
+pub(super) struct DatabaseCopies {
+    core: Rc<Core>,
+    stage: watch::Sender<Stage>,
+    /// Whether the member has data to give, and has tried to lease the placeholder.
+    has_begun: watch::Receiver<bool>,
+    task: JoinHandle<Option<LeasedPlaceholder>>,
+}
+
+impl DatabaseCopies {
+    /// Serves readers as soon as the member has data. Returns `None` in a simulation.
+    pub(super) fn start(core: &Rc<Core>) -> Option<DatabaseCopies> {
+        let caught = FileLeaseSignal::catch().inspect_err(|error| log_no_copies(core, error));
+        let signal = caught.ok()??;
+
+        let (stage, mut changes) = watch::channel(Stage::Starting);
+        let (begun, has_begun) = watch::channel(false);
+        let path = placeholder_path(core);
+        let readers = Readers { core: Rc::clone(core), path, signal, stage: stage.subscribe() };
+
+        let task = task::spawn_local(async move {
+            let has_data = runtime::select! {
+                () = wait_for_own_data(&readers.core) => true,
+                next = changes.wait_for(|stage| *stage != Stage::Starting) => {
+                    next.is_ok_and(|stage| *stage == Stage::CaughtUp)
+                }
+            };
+            if !has_data {
+                return None;
+            }
+
+            let installed = readers.install().await;
+            begun.send_replace(true);
+            readers.run(installed).await
+        });
+        Some(DatabaseCopies { core: Rc::clone(core), stage, has_begun, task })
+    }
+
+    /// Completes when readers get the data of a member that has caught up.
+    pub(super) async fn on_caught_up(&mut self) {
+        self.stage.send_replace(Stage::CaughtUp);
+
+        // An error means that the task has panicked, which ends the server.
+        let _ = self.has_begun.wait_for(|has_begun| *has_begun).await;
+    }
+
+    /// Leaves the data in the placeholder. The member must have no clients any more.
+    pub(super) async fn stop(self) {
+        let DatabaseCopies { core, stage, has_begun, task } = self;
+
+        // A large snapshot takes longer than a short lease lives.
+        core.enqueue(NodeInput::ClientsDisconnected);
+
+        stage.send_replace(Stage::Stopping);
+        let leased = task.await.ok().flatten();
+
+        let has_data = *has_begun.borrow();
+        if has_data {
+            last_snapshot::append_and_log(&core, placeholder_path(&core), leased).await;
+        }
+    }
+}
+
+fn placeholder_path(core: &Core) -> PathBuf {
     let file = core.with_node(|node| node.config().etcd_database_file());
-    let path = core.data_dir().join(file.as_str());
+    core.data_dir().join(file.as_str())
+}
 
-    let signal = match FileLeaseSignal::catch() {
-        Ok(Some(signal)) => signal,
-        Ok(None) => return,
-        Err(error) => return log_no_copies(core, &error),
-    };
-    let copies = DatabaseCopies { core: Rc::clone(core), path, signal };
+/// Completes when the member has replayed its WAL, if it has any revision then. A new or wiped
+/// member must catch up first, because its empty database would restore without an error.
+async fn wait_for_own_data(core: &Core) {
+    let committed = core.with_node(|node| node.raft().committed().0);
+    while core.with_node(|node| node.applied() < committed) {
+        time::sleep(REPLAY_POLL_INTERVAL).await;
+    }
 
-    let installed = copies.install().await;
-    task::spawn_local(copies.run(installed));
+    if core.with_node(|node| node.store().current() <= 1) {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Starts an export, if the disk has space for it. The file's permissions decide who may read it.
+async fn start_export(core: &Rc<Core>) -> Result<ExportReader<Core>, CopyError> {
+    let export = exports::start(core, Credentials::Server.into()).await?;
+
+    let needed = SPACE_FACTOR * export.len();
+    match disk::free_bytes(&core.reader()).await {
+        Some(free) if free < needed => Err(CopyError::NoSpace { needed, free }),
+        _ => Ok(export),
+    }
 }
 
 fn log_no_copies(core: &Core, error: &io::Error) {
@@ -69,97 +178,4 @@ async fn in_background<T: Send + 'static>(
     operation: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(operation).await?
-}
-
-struct DatabaseCopies {
-    core: Rc<Core>,
-    path: PathBuf,
-    signal: FileLeaseSignal,
-}
-
-impl DatabaseCopies {
-    async fn install(&self) -> io::Result<Option<LeasedPlaceholder>> {
-        let path = self.path.clone();
-        in_background(move || LeasedPlaceholder::install(&path)).await
-    }
-
-    /// Serves readers until an operator replaces the placeholder, and starts again after a failure.
-    async fn run(mut self, mut installed: io::Result<Option<LeasedPlaceholder>>) {
-        let mut is_failure_logged = false;
-
-        loop {
-            is_failure_logged &= installed.is_err();
-            let served = async { self.serve(installed?).await };
-            let Err(error) = served.await else { return };
-
-            if !is_failure_logged {
-                log_no_copies(&self.core, &error);
-                is_failure_logged = true;
-            }
-
-            time::sleep(RETRY_DELAY).await;
-            installed = self.install().await;
-        }
-    }
-
-    async fn serve(&mut self, mut current: Option<LeasedPlaceholder>) -> io::Result<()> {
-        while let Some(placeholder) = current {
-            current = match placeholder.awaited_access()? {
-                None => match time::timeout(TOUCH_INTERVAL, self.signal.next()).await {
-                    Ok(()) => Some(placeholder),
-                    Err(_) => {
-                        let touch = move || placeholder.touch().map(|()| placeholder);
-                        Some(in_background(touch).await?)
-                    }
-                },
-                Some(Access::Read) => {
-                    let (copy, successor) = in_background(move || placeholder.detach()).await?;
-                    self.copy_and_log(copy).await;
-                    successor
-                }
-                // etcd opens the file for writing, and must find the placeholder.
-                Some(Access::Write) => {
-                    drop(placeholder);
-                    time::sleep(WRITER_DELAY).await;
-                    self.install().await?
-                }
-            };
-        }
-        Ok(())
-    }
-
-    async fn copy_and_log(&self, copy: DatabaseCopy) {
-        let copied = time::timeout(COPY_TIMEOUT, self.copy(copy)).await;
-
-        match copied.unwrap_or(Err(CopyError::Timeout)) {
-            Ok(len) => {
-                let fields = [("bytes", len.cast_signed().into())];
-                self.core.log.info("gave a database to a reader of member/snap/db", &fields);
-            }
-            Err(error) => {
-                let error = error.to_string();
-                let fields = [("error", (&error).into()), ("remedy", REMEDY.into())];
-                self.core.log.error("a reader of member/snap/db has got no data", &fields);
-            }
-        }
-    }
-
-    /// Writes the database, and returns its length. The file's permissions decide who may read it.
-    async fn copy(&self, mut copy: DatabaseCopy) -> Result<u64, CopyError> {
-        let export = exports::start(&self.core, Credentials::Server.into()).await?;
-
-        let needed = SPACE_FACTOR * export.len();
-        if let Some(free) = disk::free_bytes(&self.core.reader()).await
-            && free < needed
-        {
-            return Err(CopyError::NoSpace { needed, free });
-        }
-
-        while let Some(data) = export.read().await? {
-            copy = in_background(move || copy.append(&data).map(|()| copy)).await?;
-        }
-
-        in_background(move || copy.complete()).await?;
-        Ok(export.len())
-    }
 }

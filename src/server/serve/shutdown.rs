@@ -7,6 +7,7 @@ use norn_membership::DIVERGED;
 use norn_node::{Method, NodeInput};
 use norn_storage::DiskError;
 
+use super::database_copies::DatabaseCopies;
 use super::error::RunError;
 use super::{ProcessExit, RunOutcome, unusable};
 use crate::config::MemberConfig;
@@ -69,6 +70,7 @@ pub(super) async fn run_until_stopped(
     config: &MemberConfig,
     stop: &watch::Sender<bool>,
     mut trigger: ShutdownTrigger<'_>,
+    copies: Option<DatabaseCopies>,
 ) -> Result<RunOutcome, DiskError> {
     let owner = trigger.owner;
     let mut phase = core.phase();
@@ -98,7 +100,7 @@ pub(super) async fn run_until_stopped(
             return Ok(close_after_failure(core, outcome));
         }
         () = core.repairs.restart.notified() => {
-            shut_down(core, stop, config).await;
+            shut_down(core, stop, config, None).await;
             let is_suspect = true;
             core.event_loop.write_restart_markers(is_suspect)?;
             return Ok(RunOutcome::Restart);
@@ -108,15 +110,19 @@ pub(super) async fn run_until_stopped(
     if let Some((_, name)) = signal {
         core.log.info("received signal; shutting down", &[("signal", name.into())]);
     }
-    shut_down(core, stop, config).await;
+    shut_down(core, stop, config, copies).await;
 
-    // The process ends by the signal that it received. PID 1 exits with 0 instead, because the
-    // default action of a signal does not terminate it.
+    Ok(outcome_for_signal(signal))
+}
+
+/// The process ends by the signal that it has received. PID 1 exits with 0 instead, because the
+/// default action of a signal does not terminate it.
+pub(super) fn outcome_for_signal(signal: Option<(i32, &str)>) -> RunOutcome {
     let exit = match signal {
         Some((number, _)) if std::process::id() != 1 => ProcessExit::Signal(number),
         _ => ProcessExit::Code(0),
     };
-    Ok(RunOutcome::Exit(exit))
+    RunOutcome::Exit(exit)
 }
 
 /// Lets a client that has asked this member to remove itself get its response. The member learns of
@@ -234,7 +240,12 @@ pub(super) async fn outcome_for_phase(
 }
 
 /// Stops a serving member gracefully.
-async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &MemberConfig) {
+async fn shut_down(
+    core: &Rc<Core>,
+    stop: &watch::Sender<bool>,
+    config: &MemberConfig,
+    copies: Option<DatabaseCopies>,
+) {
     let log = &core.log;
     let fields = [
         ("name", Value::from(&config.name)),
@@ -258,7 +269,12 @@ async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &MemberC
         log.warn("some calls did not finish in time and were aborted", &[]);
     }
 
-    time::sleep(LINGER).await;
+    let lingering = time::sleep(LINGER);
+    if let Some(copies) = copies {
+        copies.stop().await;
+    }
+    lingering.await;
+
     if let Some(telemetry) = core.observers.tracer() {
         let _ = time::timeout(LEADER_TRANSFER_TIMEOUT, telemetry.close()).await;
     }

@@ -10,8 +10,9 @@ use norn_node::{
     Config, Host, Inspection, Node, RepairSource, Time, is_generated_member_id,
     lineage_kept_by_etcd,
 };
-use norn_storage::{Disk as _, DiskError, DiskOp, placeholder};
+use norn_storage::{Disk as _, DiskError, DiskOp};
 
+use super::database_copies;
 use super::error::ServeError;
 use super::gate::{Admission, Gate};
 use super::listeners::TlsSetup;
@@ -322,11 +323,8 @@ impl Opening<'_> {
         }
         let node = opened.map_err(|error| startup.with_directories(error))?;
 
-        match placeholder::create(&mut disk, &node.config().etcd_database_file()) {
-            // A full disk must not prevent a start. The WAL is locked all the same.
-            Ok(()) | Err(DiskError::NoSpace { .. }) => {}
-            Err(error) => return Err(startup.with_directories(error).into()),
-        }
+        database_copies::reset_placeholder(&mut disk, node.config(), log)
+            .map_err(|error| startup.with_directories(error))?;
         let initial_state = self
             .record_start(&node, &mut disk, &mut lineage)
             .map_err(|error| startup.with_directories(error))?;

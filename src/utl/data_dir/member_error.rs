@@ -21,6 +21,12 @@ pub enum MemberError {
     )]
     Placeholder { path: PathBuf },
     #[error(
+        "{}: the snapshot in this copy of member/snap/db is incomplete or damaged. Use another \
+         backup, or name the member's whole data directory",
+        path.display()
+    )]
+    DamagedAppendedSnapshot { path: PathBuf },
+    #[error(
         "{}: not a member's data directory: it has no member/wal (a log in another directory can \
          be symlinked there)",
         data_dir.display()

@@ -2,32 +2,27 @@
 //! file, or an empty directory if an earlier version wrote it.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{self, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use norn_files::entries::parent;
-use norn_files::placeholder::is_placeholder_file;
-use norn_storage::placeholder::TEXT;
+use norn_files::entries::{self, parent};
+use norn_files::placeholder::{has_appended_snapshot, is_placeholder_file};
+use norn_storage::placeholder::SNAPSHOT_OFFSET;
 
 use super::MemberError;
+use crate::bbolt::Database;
+use crate::files::FileError;
 
 /// Whether `path`, at which a database is expected, is a placeholder of either form.
 pub(crate) fn is_placeholder(path: &Path) -> bool {
-    path.is_dir() || is_placeholder_file(path) || is_incomplete_copy(path)
-}
-
-/// Whether a member has begun to replace the placeholder with a database, and has not finished.
-fn is_incomplete_copy(path: &Path) -> bool {
-    let mut start = [0; TEXT.len()];
-    let read = File::open(path).and_then(|mut file| file.read_exact(&mut start));
-    read.is_ok() && start == TEXT.as_bytes()
+    path.is_dir() || is_placeholder_file(path)
 }
 
 /// Resolves the path that a command operates on. Runbooks for etcd name `DATA/member/snap/db`,
 /// which for a placeholder means the data directory `DATA`.
 ///
 /// # Errors
-/// `path` is a copy of the placeholder file.
+/// `path` is a copy of a placeholder file that has no snapshot.
 pub(crate) fn resolve(path: &Path) -> Result<PathBuf, MemberError> {
     if !is_placeholder(path) {
         return Ok(path.to_owned());
@@ -41,7 +36,23 @@ pub(crate) fn resolve(path: &Path) -> Result<PathBuf, MemberError> {
     };
     match data_dir(path.to_owned()).or_else(|| data_dir(path.canonicalize().ok()?)) {
         Some(data_dir) => Ok(data_dir),
-        None if path.is_dir() => Ok(path.to_owned()),
+        None if path.is_dir() || has_appended_snapshot(path) => Ok(path.to_owned()),
         None => Err(MemberError::Placeholder { path: path.to_owned() }),
     }
+}
+
+/// Writes the snapshot that is appended to a placeholder into a file of its own, and verifies it.
+///
+/// # Errors
+/// The snapshot is incomplete or damaged, or the disk is full.
+pub(super) fn extract_snapshot(placeholder: &Path, to: &Path) -> Result<(), MemberError> {
+    let mut source = File::open(placeholder).map_err(FileError::at(placeholder))?;
+    source.seek(SeekFrom::Start(SNAPSHOT_OFFSET as u64)).map_err(FileError::at(placeholder))?;
+
+    let copied = entries::create_file(to).and_then(|mut file| io::copy(&mut source, &mut file));
+    copied.map_err(|source| FileError::TemporaryDir { path: to.to_owned(), source })?;
+
+    // Runbooks pass --skip-hash-check for such a copy, and that must not let a part pass for the whole.
+    let verified = Database::from_file(to).and_then(|database| database.verify_checksum(to));
+    verified.map_err(|_| MemberError::DamagedAppendedSnapshot { path: placeholder.to_owned() })
 }

@@ -13,11 +13,12 @@ use crate::data_dir::placeholder;
 use crate::files::FileError;
 use norn_files::DataDirPaths;
 use norn_files::lock::{DirectoryLock, lock_for_reading};
+use norn_files::placeholder::has_appended_snapshot;
 
-/// A database file. If it was exported from a data directory, it is in a temporary directory.
+/// A database file. If it was exported or extracted, it is in a temporary directory.
 pub struct SourceDatabase {
     pub path: PathBuf,
-    /// Whether the database was just exported, in which case it needs no checksum.
+    /// Whether the database was just exported or verified, in which case it needs no checksum.
     pub(crate) is_fresh: bool,
     _scratch: Option<Temporary>,
     /// The file, if it existed before. It stays locked.
@@ -36,6 +37,13 @@ impl SourceDatabase {
         timeout: Duration,
     ) -> Result<SourceDatabase, MemberError> {
         let path = &placeholder::resolve(path)?;
+        if has_appended_snapshot(path) {
+            let scratch = temporary_dir()?;
+            let snapshot = scratch.path().join("snapshot.db");
+            placeholder::extract_snapshot(path, &snapshot)?;
+            return Ok(SourceDatabase::temporary(snapshot, scratch));
+        }
+
         if !path.is_dir() {
             // A file that cannot be opened is reported later, when it is read.
             let file = File::open(path).ok();

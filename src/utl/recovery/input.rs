@@ -61,8 +61,9 @@ pub(super) struct MemberDirectory {
 
 impl RecoveryInput {
     pub(super) fn from_snapshot(path: &Path, timeout: Duration) -> Result<Self, RecoveryError> {
-        let candidate = Candidate::from_snapshot(path)?;
         let database = SourceDatabase::from_path(path, EntryScope::All, timeout)?;
+        let candidate =
+            Candidate { path: path.to_owned(), ..Candidate::from_snapshot(&database.path)? };
         let modified = path.metadata().and_then(|metadata| metadata.modified()).ok();
 
         let (mut contents, users) = read_contents(&candidate, &database, false)?;

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use norn_tests::command::run;
+use norn_storage::placeholder::TEXT;
+use norn_tests::command::{Output, run};
 use norn_tests::poll::until;
 use norn_tests::req::put;
 use norn_tests::{Cluster, Server, ServerSetup};
@@ -35,6 +36,28 @@ fn copy(from: &Path, to: &Path) {
     run(Command::new("cp").arg("-R").arg(from).arg(to), TIMEOUT).ok();
 }
 
+fn stop_and_copy(server: &mut Server, name: &str) -> PathBuf {
+    let backup = server.dir().join(name);
+
+    server.terminate();
+    copy(&database_of(server), &backup);
+    backup
+}
+
+/// Restores as etcd's manual says for a copied database.
+fn try_restore(backup: &Path, data_dir: &Path) -> Output {
+    let restore = ["snapshot", "restore", path_str(backup), "--skip-hash-check"];
+    nornutl(&[&restore[..], &["--data-dir", path_str(data_dir)]].concat())
+}
+
+fn restore(backup: &Path) -> Server {
+    let mut restored = Server::prepare(ServerSetup::single_member());
+
+    try_restore(backup, &restored.data_dir()).ok();
+    restored.try_start().unwrap();
+    restored
+}
+
 fn is_placeholder(content: &[u8]) -> bool {
     content.starts_with(b"This is not a database.")
 }
@@ -53,25 +76,84 @@ async fn each_copy_restores_the_writes_before_it() {
         let backup = server.dir().join(format!("{keys}.db"));
         copy(&database_of(&server), &backup);
 
-        let mut restored = Server::prepare(ServerSetup::single_member());
-        let data_dir = restored.data_dir();
-        let restore = ["snapshot", "restore", path_str(&backup), "--skip-hash-check"];
-        nornutl(&[&restore[..], &["--data-dir", path_str(&data_dir)]].concat()).ok();
-        restored.try_start().unwrap();
-        assert_has_keys(&restored.client(), keys).await;
+        assert_has_keys(&restore(&backup).client(), keys).await;
     }
 }
 
 #[tokio::test]
-async fn no_database_stays_in_the_directory() {
+async fn each_copy_from_a_stopped_member_restores_the_writes_before_it() {
+    let mut server = Server::start();
+
+    for keys in [3, 7] {
+        fill(&server.client(), keys).await;
+        let backup = stop_and_copy(&mut server, &format!("{keys}.db"));
+        server.try_start().unwrap();
+
+        assert_has_keys(&restore(&backup).client(), keys).await;
+    }
+    assert!(!server.data_dir().join("member/quarantine").exists());
+}
+
+#[tokio::test]
+async fn survivor_of_a_lost_quorum_gives_its_data() {
+    let mut cluster = Cluster::start(3);
+    fill(&cluster.servers[0].client(), 3).await;
+    cluster.servers[0].terminate();
+    cluster.servers[1..].iter_mut().for_each(Server::kill);
+    let survivor = &mut cluster.servers[0];
+
+    survivor.launch();
+    wait_until_readers_get_a_database(&database_of(survivor));
+    let backup = stop_and_copy(survivor, "backup.db");
+
+    assert_has_keys(&restore(&backup).client(), 3).await;
+}
+
+#[tokio::test]
+async fn incomplete_copy_from_a_stopped_member_is_refused() {
+    let mut server = Server::start();
+    fill(&server.client(), 3).await;
+    let backup = stop_and_copy(&mut server, "backup.db");
+    let content = fs::read(&backup).unwrap();
+
+    // Without its checksum, the rest looks like a whole database.
+    for missing in [1, 32, content.len() / 2] {
+        fs::write(&backup, &content[..content.len() - missing]).unwrap();
+
+        let refused = try_restore(&backup, &server.dir().join("restored"));
+        assert!(refused.stderr.contains("is incomplete or damaged"), "{refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn earlier_copy_that_is_moved_back_is_kept_in_quarantine() {
+    let mut server = Server::start();
+    fill(&server.client(), 3).await;
+    let backup = stop_and_copy(&mut server, "backup.db");
+    server.try_start().unwrap();
+    fill(&server.client(), 7).await;
+    server.terminate();
+
+    fs::rename(&backup, database_of(&server)).unwrap();
+    server.try_start().unwrap();
+
+    assert_has_keys(&server.client(), 7).await;
+    let kept = server.data_dir().join("member/quarantine/000001-db");
+    assert_has_keys(&restore(&kept).client(), 3).await;
+}
+
+#[tokio::test]
+async fn no_stale_database_stays_in_the_directory() {
     let mut server = Server::start();
     fill(&server.client(), 3).await;
     let database = database_of(&server);
+    server.terminate();
+    server.try_start().unwrap();
 
     assert!(!is_placeholder(&fs::read(&database).unwrap()));
     server.kill();
 
-    assert!(is_placeholder(&fs::read(&database).unwrap()));
+    assert_eq!(fs::read_to_string(&database).unwrap(), TEXT);
 }
 
 #[tokio::test]
@@ -150,7 +232,10 @@ fn member_that_has_not_caught_up_gives_no_database() {
     server.launch();
     server.wait_log("became pre-candidate");
 
-    assert!(is_placeholder(&fs::read(database_of(server)).unwrap()));
+    assert_eq!(fs::read_to_string(database_of(server)).unwrap(), TEXT);
+
+    server.terminate();
+    assert_eq!(fs::read_to_string(database_of(server)).unwrap(), TEXT);
 }
 
 #[test]
