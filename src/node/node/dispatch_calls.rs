@@ -120,7 +120,12 @@ impl<R: Reader> Node<R> {
             Method::MemberRemove => changes.remove(turn, state, liveness, call_id, decode(body)?),
             Method::MemberUpdate => changes.update(turn, call_id, decode(body)?),
             Method::MemberPromote => {
-                changes.promote(turn, raft, &state.members, call_id, decode(body)?)
+                let pb::MemberPromoteRequest { id } = decode(body)?;
+                match changes.promote(turn, raft, &state.members, call_id, id) {
+                    // A follower with a faster disk may already have acknowledged the addition.
+                    Err(Error::MemberNotFound) => Ok(Dispatch::ReadIndex(ReadKind::Promotion(id))),
+                    result => result,
+                }
             }
             Method::MemberList => {
                 let request: pb::MemberListRequest = decode(body)?;
@@ -241,6 +246,9 @@ impl<R: Reader> Node<R> {
                 let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
                 let is_current = true;
                 self.membership.changes.add(turn, state, liveness, call_id, request, is_current)
+            }
+            ReadKind::Promotion(id) => {
+                self.membership.changes.promote(turn, &log.raft, &state.members, call_id, id)
             }
             ReadKind::LeaseRenew(id) => {
                 // A ReadIndex round has just confirmed the leadership.

@@ -157,7 +157,7 @@ impl PendingChanges {
         raft: &RawNode,
         members: &Members,
         call_id: CallId,
-        request: pb::MemberPromoteRequest,
+        id: u64,
     ) -> Result<Dispatch, Error> {
         if !raft.is_leader() {
             return Err(Error::NotLeader);
@@ -166,8 +166,7 @@ impl PendingChanges {
         let matched = |id: NodeId| {
             raft.progress().find(|(node, _)| *node == id).map(|(_, progress)| progress.matched.0)
         };
-        let (Some(learner), Some(leader)) = (matched(NodeId(request.id)), matched(raft.id()))
-        else {
+        let (Some(learner), Some(leader)) = (matched(NodeId(id)), matched(raft.id())) else {
             return Err(Error::MemberNotFound);
         };
         // The learner must have nine tenths of the leader's log.
@@ -177,9 +176,9 @@ impl PendingChanges {
 
         check_promotion(turn, members)?;
 
-        let member = Member { id: request.id, ..Member::default() };
+        let member = Member { id, ..Member::default() };
         let context = ChangeContext { member, is_promote: true };
-        self.enqueue(turn, call_id, ConfChangeKind::AddNode, request.id, context.to_json())
+        self.enqueue(turn, call_id, ConfChangeKind::AddNode, id, context.to_json())
     }
 
     /// Queues a change for the end of the turn. Raft refuses a change while another is uncommitted

@@ -34,6 +34,8 @@ pub(crate) enum ReadKind {
     MemberList,
     /// Adds a learner with these peer URLs, if the limit allows it by then.
     LearnerAdd(Vec<String>),
+    /// Promotes this member, if the leader has applied its addition by then.
+    Promotion(u64),
     /// Renews this lease once leadership is confirmed.
     LeaseRenew(LeaseId),
     /// Renews this lease once everything committed is applied, which may grant or revoke it.

@@ -5,7 +5,7 @@ use norn_proto::etcdserverpb as pb;
 use norn_raft::{Entry, Index, Message, MessageKind, NodeId, ProgressState};
 use norn_storage::{DiskQueue, DiskRead, FileName, MemDisk};
 
-use crate::world::{NodeOutputs, TestCluster, bytes, put_request};
+use crate::world::{NodeOutputs, TestCluster, bytes, complete_writes, put_request};
 
 fn three_node_cluster() -> (TestCluster, u64) {
     let mut world = TestCluster::new(3, |config| {
@@ -350,6 +350,30 @@ fn a_learner_catches_up_twice_as_fast_as_the_log_grows() {
     let most = world.max_bytes_per_turn[&(leader, learner)] / KB;
     assert!((262..=320).contains(&most), "clients are idle: {most}");
     run_until_converged(&mut world);
+}
+
+#[test]
+fn leader_with_a_slow_disk_knows_the_learner_that_a_follower_has_added() {
+    let (mut world, leader) = three_node_cluster();
+    let others = followers(&world, leader);
+    for peer in [leader, others[1]] {
+        world.input(others[0], NodeInput::PeerActive { peer, is_active: true });
+    }
+    world.run(6_000);
+
+    world.disks[&leader].defer(true);
+    let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://n4:2380".into()], is_learner: true };
+    let added: pb::MemberAddResponse = world.call(others[0], Method::MemberAdd, &add).unwrap();
+    let id = added.member.unwrap().id;
+    assert!(world.node(leader).members().member(id).is_none(), "the leader is behind");
+
+    let promotion =
+        world.start_call(leader, Method::MemberPromote, &pb::MemberPromoteRequest { id });
+    complete_writes(&world.disks[&leader]);
+    world.disks[&leader].defer(false);
+
+    let refused = world.wait_for_response::<pb::MemberPromoteResponse>(leader, promotion);
+    assert_eq!(refused, Err(Error::LearnerNotReady));
 }
 
 #[test]
