@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_storage::placeholder::TEXT;
-use norn_tests::command::{Output, run};
+use norn_tests::command::{Output, etcdutl, run};
 use norn_tests::poll::until;
 use norn_tests::req::put;
 use norn_tests::{Cluster, Server, ServerSetup};
@@ -92,6 +92,28 @@ async fn each_copy_from_a_stopped_member_restores_the_writes_before_it() {
         assert_has_keys(&restore(&backup).client(), keys).await;
     }
     assert!(!server.data_dir().join("member/quarantine").exists());
+}
+
+/// The sample has three keys, and was written by version 0.6.0.
+#[tokio::test]
+async fn stored_copy_from_a_stopped_member_restores() {
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/stopped-member-copy/db");
+
+    assert_has_keys(&restore(&sample).client(), 3).await;
+}
+
+#[test]
+fn etcdutl_restores_the_snapshot_that_the_manuals_command_extracts() {
+    let Some(etcdutl) = etcdutl() else { return };
+    let mut server = Server::start();
+    stop_and_copy(&mut server, "COPY");
+    let command = "tail -n +10 COPY > snapshot.db";
+    assert!(include_str!("../../../docs/reference/file-formats.md").contains(command));
+
+    run(Command::new("sh").args(["-c", command]).current_dir(server.dir()), TIMEOUT).ok();
+
+    let restore = ["snapshot", "restore", "snapshot.db", "--data-dir", "restored"];
+    run(Command::new(etcdutl).args(restore).current_dir(server.dir()), TIMEOUT).ok();
 }
 
 #[tokio::test]

@@ -370,6 +370,9 @@ async fn db_placeholder_path_resolves_to_data_dir() {
         assert!(migrated.stderr.contains("this is a Norn data directory"), "{migrated:?}");
         nornutl(&["defrag", "--data-dir", path_str(&db)]).ok();
     }
+
+    // A copy from a crashed member has no snapshot.
+    fs::write(&copy, norn_storage::placeholder::TEXT).unwrap();
     let refused = nornutl(&["snapshot", "status", path_str(&copy)]);
     assert!(
         !refused.status.success() && refused.stderr.contains("nornctl snapshot save"),
