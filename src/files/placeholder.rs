@@ -11,11 +11,13 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use norn_storage::placeholder::{SNAPSHOT_TEXT, TEMPORARY_NAME, TEXT};
+use norn_storage::placeholder::{
+    HEADER_COPY_NAME, SNAPSHOT_OFFSET, SNAPSHOT_TEXT, TEMPORARY_NAME, TEXT,
+};
 use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
 use rustix::io::Errno;
 
-pub use self::appended_snapshot::AppendedSnapshot;
+pub use self::appended_snapshot::{AppendedSnapshot, remove_appended_snapshot};
 pub use crate::os::Access;
 use crate::{entries, os};
 
@@ -39,6 +41,21 @@ pub fn has_appended_snapshot(path: &Path) -> bool {
     !is_bare_placeholder(path) && begins_with(path, &[TEXT, SNAPSHOT_TEXT].concat())
 }
 
+/// Whether the file is a bare placeholder, or has the snapshot of the member's last stop. Any other
+/// appended data may be an operator's only backup.
+pub fn is_own_placeholder(path: &Path) -> bool {
+    is_bare_placeholder(path) || has_snapshot_of_last_stop(path)
+}
+
+fn has_snapshot_of_last_stop(path: &Path) -> bool {
+    let Ok(header) = fs::read_to_string(path.with_file_name(HEADER_COPY_NAME)) else {
+        return false;
+    };
+    let start = [TEXT, &header].concat();
+
+    start.len() == SNAPSHOT_OFFSET && !is_bare_placeholder(path) && begins_with(path, &start)
+}
+
 /// The length decides, because opening the file would make a running member write a database. A
 /// database consists of whole pages, so none has this length.
 fn is_bare_placeholder(path: &Path) -> bool {
@@ -60,7 +77,7 @@ pub struct LeasedPlaceholder {
 }
 
 impl LeasedPlaceholder {
-    /// Replaces the placeholder with a leased one. Returns `None` if `path` is not a placeholder.
+    /// Replaces the member's own placeholder with a bare, leased one. Returns `None` for any other file.
     /// The process must already handle `SIGIO`, which would otherwise end it.
     ///
     /// The file is always new, because only its owner can lease it, and only if nobody has it open.
@@ -68,24 +85,11 @@ impl LeasedPlaceholder {
     /// # Errors
     /// The file cannot be written, or its file system has no leases.
     pub fn install(path: &Path) -> io::Result<Option<LeasedPlaceholder>> {
-        if !is_bare_placeholder(path) {
+        if !is_own_placeholder(path) {
             return Ok(None);
         }
 
-        let temporary = path.with_file_name(TEMPORARY_NAME);
-        let file = entries::create_file(&temporary)?;
-        let installed = os::take_write_lease(&file)
-            .and_then(|()| copy_permissions(path, &file))
-            .and_then(|()| file.write_all_at(TEXT.as_bytes(), 0))
-            // A crash must not leave an empty file, which etcd would initialize.
-            .and_then(|()| file.sync_data())
-            .and_then(|()| fs::rename(&temporary, path));
-        if let Err(error) = installed {
-            // The next start removes the file if this fails too.
-            let _ = fs::remove_file(&temporary);
-            return Err(error);
-        }
-
+        let file = replace(path, os::take_write_lease)?;
         Ok(Some(LeasedPlaceholder { path: path.to_owned(), file }))
     }
 
@@ -115,6 +119,26 @@ impl LeasedPlaceholder {
         let copy = DatabaseCopy { file: self.file, len: 0, head: Vec::new() };
         Ok((copy, successor))
     }
+}
+
+/// Puts a new, bare placeholder at `path`. `prepare` gets it before any other process can open it.
+/// The readers and other links of the old file keep its content.
+fn replace(path: &Path, prepare: impl FnOnce(&File) -> io::Result<()>) -> io::Result<File> {
+    let temporary = path.with_file_name(TEMPORARY_NAME);
+    let file = entries::create_file(&temporary)?;
+
+    let replaced = prepare(&file)
+        .and_then(|()| copy_permissions(path, &file))
+        .and_then(|()| file.write_all_at(TEXT.as_bytes(), 0))
+        // A crash must not leave an empty file, which etcd would initialize.
+        .and_then(|()| file.sync_data())
+        .and_then(|()| fs::rename(&temporary, path));
+    if replaced.is_err() {
+        // The next start removes the file if this fails too.
+        let _ = fs::remove_file(&temporary);
+    }
+
+    replaced.map(|()| file)
 }
 
 /// Keeps the access that an operator has given to a backup job, and gives none to anybody else.

@@ -254,9 +254,8 @@ async fn run_once(
     let (stop, stopped) = watch::channel(false);
     let client_listeners = listeners.serve_peers(core, config, stopped);
 
-    // The copies need a signal, and those of an embedded server belong to its program. A member
-    // without a quorum never gets ready, but it too must leave a snapshot when it is stopped.
-    let mut copies = if owner.is_none() { DatabaseCopies::start(core) } else { None };
+    // A member without a quorum never gets ready, but it too must leave a snapshot when it stops.
+    let mut copies = DatabaseCopies::start(&member, owner);
     if copies.is_some() {
         trigger.catch_signals().map_err(ServeError::Runtime)?;
     }
@@ -268,6 +267,7 @@ async fn run_once(
         never = waiting::serve(clients, waiting) => match never {},
         signal = trigger.requested() => {
             if let Some(copies) = copies {
+                copies.on_clients_disconnected();
                 copies.stop().await;
             }
             core.close();

@@ -10,7 +10,6 @@
 use bytes::Bytes;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
-use crate::quarantine;
 
 /// Content of the file.
 pub const TEXT: &str = "This is not a database. Norn keeps its data in member/rev.
@@ -43,39 +42,6 @@ pub fn snapshot_header(stop_id: u64) -> String {
 /// Whether `file` is the placeholder, with or without appended data.
 pub fn is_placeholder(disk: &impl DiskRead, file: &FileName) -> Result<bool, DiskError> {
     Ok(disk.len(file)? >= Some(TEXT.len() as u64) && disk.read_at(file, 0, TEXT.len())? == TEXT)
-}
-
-/// Removes the snapshot of the last stop, which the member's next write would make stale. Any other
-/// appended data may be an operator's only backup, so that file is moved into `quarantine_dir`, and
-/// its new name is returned.
-pub fn remove_snapshot(
-    disk: &mut impl Disk,
-    file: &FileName,
-    quarantine_dir: &FileName,
-) -> Result<Option<FileName>, DiskError> {
-    let text_len = TEXT.len() as u64;
-    if disk.len(file)? <= Some(text_len) || !is_placeholder(disk, file)? {
-        return Ok(None);
-    }
-
-    let header_len = SNAPSHOT_OFFSET - TEXT.len();
-    let header_copy = file.parent().join(HEADER_COPY_NAME);
-    let is_of_last_stop = disk.len(&header_copy)?.is_some()
-        && disk.read_at(&header_copy, 0, header_len)?
-            == disk.read_at(file, text_len, header_len)?;
-    if !is_of_last_stop {
-        return quarantine::move_into(disk, quarantine_dir, file).map(Some);
-    }
-
-    // Truncation keeps the file's permissions, and works on a full disk.
-    let ops = [
-        DiskOp::SetLen { file: file.clone(), len: text_len },
-        DiskOp::Sync { file: file.clone() },
-        DiskOp::Close { file: file.clone() },
-        DiskOp::Remove { file: header_copy },
-    ];
-    ops.iter().try_for_each(|op| disk.execute(op))?;
-    Ok(None)
 }
 
 /// Creates the placeholder, unless a file has its name. It replaces the empty directory that older

@@ -1,18 +1,18 @@
-//! Appends a snapshot to the placeholder of a member that stops.
+//! Appends a snapshot to the placeholder of a member that stops, and removes it at the next start.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use norn_storage::placeholder::{HEADER_COPY_NAME, TEXT, snapshot_header};
 
-use super::{LeasedPlaceholder, is_bare_placeholder};
+use super::{LeasedPlaceholder, has_snapshot_of_last_stop, is_bare_placeholder, replace};
 use crate::entries;
 
 /// A snapshot that is being appended. Dropping an incomplete one leaves the bare placeholder.
 ///
-/// Nothing is synced, because the member never reads it, and the next start usually removes it
+/// It is not synced, because the member never reads it, and the next start usually removes it
 /// before the kernel has written it. Its checksum reveals the effect of a power loss.
 #[derive(Debug)]
 pub struct AppendedSnapshot {
@@ -39,6 +39,7 @@ impl AppendedSnapshot {
         let header = snapshot_header(stop_id);
         let mut header_copy = entries::create_file(&path.with_file_name(HEADER_COPY_NAME))?;
         header_copy.write_all(header.as_bytes())?;
+        header_copy.sync_data()?;
 
         let file = match leased {
             Some(leased) => leased.file,
@@ -79,9 +80,30 @@ impl Drop for AppendedSnapshot {
     }
 }
 
+/// Durably removes the snapshot of the last stop, unless a lease has replaced its file already.
+///
+/// # Errors
+/// The file can be neither replaced nor truncated.
+pub fn remove_appended_snapshot(path: &Path) -> io::Result<()> {
+    let header_copy = path.with_file_name(HEADER_COPY_NAME);
+    if !header_copy.exists() {
+        return Ok(());
+    }
+
+    // A full disk has no space for a new file.
+    if has_snapshot_of_last_stop(path) && replace(path, |_| Ok(())).is_err() {
+        let file = File::options().write(true).open(path)?;
+        file.set_len(TEXT.len() as u64)?;
+        file.sync_data()?;
+    }
+
+    entries::sync_dir(entries::parent(path))?;
+    fs::remove_file(header_copy)
+}
+
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use norn_storage::placeholder::TEMPORARY_NAME;
 
     use super::*;
 
@@ -96,6 +118,24 @@ mod tests {
         drop(snapshot);
 
         assert_eq!(fs::read_to_string(&path).unwrap(), TEXT);
+    }
+
+    #[test]
+    fn snapshot_is_removed_even_if_no_file_can_be_created() {
+        for can_create in [true, false] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("db");
+            fs::write(&path, TEXT).unwrap();
+            let snapshot = AppendedSnapshot::begin(&path, None, 1).unwrap().unwrap();
+            snapshot.complete(b"checksum").unwrap();
+            if !can_create {
+                fs::create_dir(path.with_file_name(TEMPORARY_NAME)).unwrap();
+            }
+
+            remove_appended_snapshot(&path).unwrap();
+
+            assert_eq!(fs::read_to_string(&path).unwrap(), TEXT);
+        }
     }
 
     #[test]

@@ -10,14 +10,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use norn_files::placeholder::LeasedPlaceholder;
-use norn_node::{Config, Credentials, NodeInput};
-use norn_storage::{Disk, DiskError, placeholder};
+use norn_node::{Credentials, NodeInput};
 
 use self::readers::Readers;
+use super::owner::EmbedderLink;
+use super::startup::{OpenedMember, is_joining};
 use crate::event_loop::{Core, exports};
-use crate::log::Log;
 use crate::peers::export_reader::{ExportError, ExportReader};
-use crate::platform::runtime::signal::FileLeaseSignal;
 use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::task::{self, JoinHandle};
 use crate::platform::runtime::{self, disk, time};
@@ -28,6 +27,9 @@ const SPACE_FACTOR: u64 = 3;
 /// Interval at which a starting member checks whether it has replayed its WAL.
 const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The whole stop must end within the 30 seconds that Kubernetes and the packages' unit allow.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+
 const REMEDY: &str = "make backups with `nornctl snapshot save`";
 
 #[derive(Debug, thiserror::Error)]
@@ -36,36 +38,14 @@ enum CopyError {
     NoSpace { needed: u64, free: u64 },
     #[error("the copy has taken more than {0:?}")]
     Timeout(Duration),
+    #[error("the member has not caught up")]
+    NotCaughtUp,
     #[error(transparent)]
     Node(#[from] norn_node::Error),
     #[error(transparent)]
     Export(#[from] ExportError),
     #[error(transparent)]
     Io(#[from] io::Error),
-}
-
-/// Leaves a placeholder without a snapshot. This must precede the member's first write.
-pub(super) fn reset_placeholder(
-    disk: &mut impl Disk,
-    config: &Config,
-    log: &Log,
-) -> Result<(), DiskError> {
-    let file = config.etcd_database_file();
-
-    if let Some(kept) = placeholder::remove_snapshot(disk, &file, &config.quarantine_dir())? {
-        let fields = [
-            ("from", file.as_str().into()),
-            ("to", kept.as_str().into()),
-            ("reason", "it is not from this member's last stop; to restore it, use `nornutl snapshot restore`".into()),
-        ];
-        log.warn("moved to quarantine", &fields);
-    }
-
-    match placeholder::create(disk, &file) {
-        // A full disk must not prevent a start. The WAL is locked all the same.
-        Err(DiskError::NoSpace { .. }) => Ok(()),
-        created => created,
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,18 +66,25 @@ pub(super) struct DatabaseCopies {
 
 impl DatabaseCopies {
     /// Serves readers as soon as the member has data. Returns `None` in a simulation.
-    pub(super) fn start(core: &Rc<Core>) -> Option<DatabaseCopies> {
-        let caught = FileLeaseSignal::catch().inspect_err(|error| log_no_copies(core, error));
-        let signal = caught.ok()??;
+    pub(super) fn start(
+        member: &OpenedMember,
+        owner: Option<&EmbedderLink>,
+    ) -> Option<DatabaseCopies> {
+        if !runtime::HAS_REAL_FILES {
+            return None;
+        }
 
+        let core = Rc::clone(&member.core);
         let (stage, mut changes) = watch::channel(Stage::Starting);
         let (begun, has_begun) = watch::channel(false);
-        let path = placeholder_path(core);
-        let readers = Readers { core: Rc::clone(core), path, signal, stage: stage.subscribe() };
+        let is_rebuilt = member.is_rebuilt();
+
+        // A lease needs a signal, and those of an embedded server belong to its program.
+        let readers = if owner.is_none() { Readers::new(&core, stage.subscribe()) } else { None };
 
         let task = task::spawn_local(async move {
             let has_data = runtime::select! {
-                () = wait_for_own_data(&readers.core) => true,
+                () = wait_for_own_data(&core), if !is_rebuilt => true,
                 next = changes.wait_for(|stage| *stage != Stage::Starting) => {
                     next.is_ok_and(|stage| *stage == Stage::CaughtUp)
                 }
@@ -106,14 +93,21 @@ impl DatabaseCopies {
                 return None;
             }
 
-            let installed = readers.install().await;
+            // The lease comes first, so that no reader finds a bare placeholder without one.
+            last_snapshot::quarantine_foreign(&core);
+            let installed = match &readers {
+                Some(readers) => readers.install().await,
+                None => Ok(None),
+            };
+            last_snapshot::remove(&core).await;
+
             begun.send_replace(true);
-            readers.run(installed).await
+            readers?.run(installed).await
         });
-        Some(DatabaseCopies { core: Rc::clone(core), stage, has_begun, task })
+        Some(DatabaseCopies { core: Rc::clone(&member.core), stage, has_begun, task })
     }
 
-    /// Completes when readers get the data of a member that has caught up.
+    /// Completes when the last stop's snapshot is gone, which a client's write would make stale.
     pub(super) async fn on_caught_up(&mut self) {
         self.stage.send_replace(Stage::CaughtUp);
 
@@ -121,20 +115,41 @@ impl DatabaseCopies {
         let _ = self.has_begun.wait_for(|has_begun| *has_begun).await;
     }
 
-    /// Leaves the data in the placeholder. The member must have no clients any more.
+    /// Keeps the clients' leases, because a stop with a snapshot can outlast a short one.
+    pub(super) fn on_clients_disconnected(&self) {
+        self.core.enqueue(NodeInput::ClientsDisconnected);
+    }
+
+    /// Leaves the data in the placeholder. A failure is logged, and does not prevent the stop.
     pub(super) async fn stop(self) {
-        let DatabaseCopies { core, stage, has_begun, task } = self;
+        let core = Rc::clone(&self.core);
+        let appended = time::timeout(STOP_TIMEOUT, self.append_snapshot()).await;
 
-        // A large snapshot takes longer than a short lease lives.
-        core.enqueue(NodeInput::ClientsDisconnected);
-
-        stage.send_replace(Stage::Stopping);
-        let leased = task.await.ok().flatten();
-
-        let has_data = *has_begun.borrow();
-        if has_data {
-            last_snapshot::append_and_log(&core, placeholder_path(&core), leased).await;
+        match appended.unwrap_or(Err(CopyError::Timeout(STOP_TIMEOUT))) {
+            Ok(None) => {}
+            Ok(Some(len)) => {
+                let fields = [("bytes", len.cast_signed().into())];
+                core.log.info("appended a snapshot to member/snap/db", &fields);
+            }
+            Err(error) => {
+                let error = error.to_string();
+                let fields = [("error", (&error).into()), ("remedy", REMEDY.into())];
+                core.log.error("member/snap/db gets no snapshot at this stop", &fields);
+            }
         }
+    }
+
+    async fn append_snapshot(self) -> Result<Option<u64>, CopyError> {
+        self.stage.send_replace(Stage::Stopping);
+        let leased = self.task.await.ok().flatten();
+
+        if !*self.has_begun.borrow() {
+            return Err(CopyError::NotCaughtUp);
+        }
+
+        // The snapshot must have every write that this member acknowledges.
+        self.core.close_to_clients();
+        last_snapshot::append(&self.core, leased).await
     }
 }
 
@@ -143,15 +158,16 @@ fn placeholder_path(core: &Core) -> PathBuf {
     core.data_dir().join(file.as_str())
 }
 
-/// Completes when the member has replayed its WAL, if it has any revision then. A new or wiped
-/// member must catch up first, because its empty database would restore without an error.
+/// Completes when the member has replayed its WAL, unless it is new or wiped. Such a member must
+/// catch up first, because its partial database would restore without an error.
 async fn wait_for_own_data(core: &Core) {
     let committed = core.with_node(|node| node.raft().committed().0);
     while core.with_node(|node| node.applied() < committed) {
         time::sleep(REPLAY_POLL_INTERVAL).await;
     }
 
-    if core.with_node(|node| node.store().current() <= 1) {
+    let is_empty = core.with_node(|node| node.store().current() <= 1);
+    if is_empty || is_joining(core) {
         std::future::pending::<()>().await;
     }
 }

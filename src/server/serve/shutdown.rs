@@ -256,6 +256,9 @@ async fn shut_down(
     log.info("closing etcd server", &fields);
 
     stop.send_replace(true);
+    if let Some(copies) = &copies {
+        copies.on_clients_disconnected();
+    }
     transfer_leadership(core).await;
 
     let drained = async {

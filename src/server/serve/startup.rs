@@ -10,9 +10,8 @@ use norn_node::{
     Config, Host, Inspection, Node, RepairSource, Time, is_generated_member_id,
     lineage_kept_by_etcd,
 };
-use norn_storage::{Disk as _, DiskError, DiskOp};
+use norn_storage::{Disk as _, DiskError, DiskOp, placeholder};
 
-use super::database_copies;
 use super::error::ServeError;
 use super::gate::{Admission, Gate};
 use super::listeners::TlsSetup;
@@ -323,8 +322,11 @@ impl Opening<'_> {
         }
         let node = opened.map_err(|error| startup.with_directories(error))?;
 
-        database_copies::reset_placeholder(&mut disk, node.config(), log)
-            .map_err(|error| startup.with_directories(error))?;
+        match placeholder::create(&mut disk, &node.config().etcd_database_file()) {
+            // A full disk must not prevent a start. The WAL is locked all the same.
+            Ok(()) | Err(DiskError::NoSpace { .. }) => {}
+            Err(error) => return Err(startup.with_directories(error).into()),
+        }
         let initial_state = self
             .record_start(&node, &mut disk, &mut lineage)
             .map_err(|error| startup.with_directories(error))?;
@@ -485,6 +487,11 @@ impl OpenedMember {
         Ok(self.core.phase().borrow().clone())
     }
 
+    /// Whether this start has rebuilt the store, which is then verified before it is served.
+    pub(super) fn is_rebuilt(&self) -> bool {
+        self.repair.is_some()
+    }
+
     /// Waits until the member has started, and votes if it has joined by itself. With
     /// `--serve-without-leader`, it is enough that the local data can be read.
     async fn wait_until_caught_up(&self) {
@@ -582,12 +589,16 @@ async fn wait_until_readable(core: &Core) {
         task::yield_now().await;
     }
 
-    let is_joining = core.with_node(|node| match node.members().member(node.id()) {
+    if is_joining(core) {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Whether the member has never caught up with its cluster, so that its data may lack keys.
+pub(super) fn is_joining(core: &Core) -> bool {
+    core.with_node(|node| match node.members().member(node.id()) {
         Some(own) if own.is_learner => is_generated_member_id(own.id) || !own.is_started(),
         Some(own) => !own.is_started(),
         None => true,
-    });
-    if is_joining {
-        std::future::pending::<()>().await;
-    }
+    })
 }

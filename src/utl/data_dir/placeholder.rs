@@ -5,11 +5,13 @@ use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use norn_command::temporary::Temporary;
 use norn_files::entries::{self, parent};
 use norn_files::placeholder::{has_appended_snapshot, is_placeholder_file};
 use norn_storage::placeholder::SNAPSHOT_OFFSET;
 
 use super::MemberError;
+use super::source::temporary_dir;
 use crate::bbolt::Database;
 use crate::files::FileError;
 
@@ -41,18 +43,26 @@ pub(crate) fn resolve(path: &Path) -> Result<PathBuf, MemberError> {
     }
 }
 
-/// Writes the snapshot that is appended to a placeholder into a file of its own, and verifies it.
+/// Writes the snapshot that is appended to a placeholder into a temporary directory, and verifies
+/// it. Returns its path, and that directory.
 ///
 /// # Errors
 /// The snapshot is incomplete or damaged, or the disk is full.
-pub(super) fn extract_snapshot(placeholder: &Path, to: &Path) -> Result<(), MemberError> {
+pub(crate) fn extract_snapshot(placeholder: &Path) -> Result<(PathBuf, Temporary), MemberError> {
+    let scratch = temporary_dir()?;
+    let snapshot = scratch.path().join("snapshot.db");
+
     let mut source = File::open(placeholder).map_err(FileError::at(placeholder))?;
     source.seek(SeekFrom::Start(SNAPSHOT_OFFSET as u64)).map_err(FileError::at(placeholder))?;
 
-    let copied = entries::create_file(to).and_then(|mut file| io::copy(&mut source, &mut file));
-    copied.map_err(|source| FileError::TemporaryDir { path: to.to_owned(), source })?;
+    let copied =
+        entries::create_file(&snapshot).and_then(|mut file| io::copy(&mut source, &mut file));
+    copied.map_err(|source| FileError::TemporaryDir { path: snapshot.clone(), source })?;
 
-    // Runbooks pass --skip-hash-check for such a copy, and that must not let a part pass for the whole.
-    let verified = Database::from_file(to).and_then(|database| database.verify_checksum(to));
-    verified.map_err(|_| MemberError::DamagedAppendedSnapshot { path: placeholder.to_owned() })
+    // This ignores --skip-hash-check, which runbooks pass for every copy of that file.
+    let verified =
+        Database::from_file(&snapshot).and_then(|database| database.verify_checksum(&snapshot));
+    verified.map_err(|_| MemberError::DamagedAppendedSnapshot { path: placeholder.to_owned() })?;
+
+    Ok((snapshot, scratch))
 }

@@ -38,9 +38,7 @@ impl SourceDatabase {
     ) -> Result<SourceDatabase, MemberError> {
         let path = &placeholder::resolve(path)?;
         if has_appended_snapshot(path) {
-            let scratch = temporary_dir()?;
-            let snapshot = scratch.path().join("snapshot.db");
-            placeholder::extract_snapshot(path, &snapshot)?;
+            let (snapshot, scratch) = placeholder::extract_snapshot(path)?;
             return Ok(SourceDatabase::temporary(snapshot, scratch));
         }
 

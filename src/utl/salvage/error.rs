@@ -53,6 +53,8 @@ pub enum SalvageError {
     #[error(transparent)]
     Bolt(#[from] BoltError),
     #[error(transparent)]
+    AppendedSnapshot(#[from] MemberError),
+    #[error(transparent)]
     File(#[from] FileError),
 }
 

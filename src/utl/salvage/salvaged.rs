@@ -25,6 +25,7 @@ use crate::data_dir::offline_member::{self, MemberIdentity};
 use crate::data_dir::placeholder;
 use crate::data_dir::source::{self, SourceDatabase};
 use crate::snapshot::restore;
+use norn_files::placeholder::has_appended_snapshot;
 use norn_files::{DataDirPaths, LayeredDisk};
 
 const WAL_DIR: &str = "member/wal";
@@ -174,11 +175,13 @@ fn find_databases(
         let path = paths.path(&file);
         let is_usable_snapshot = name.ends_with(".snap.db") && !has_diverged;
         let is_database = name == "db" || is_usable_snapshot || name.starts_with("old-etcd-db-");
-        if !is_database || placeholder::is_placeholder(&path) {
+        let is_appended = has_appended_snapshot(&path);
+        if !is_database || (placeholder::is_placeholder(&path) && !is_appended) {
             continue;
         }
 
         let found = match SegmentList::read(disk, &file) {
+            _ if is_appended => read_appended_snapshot(&path).map(Some),
             Ok(Some(list)) => read_received_segments(disk, &list, damage),
             _ => read_database(&path).map(Some),
         };
@@ -196,6 +199,12 @@ fn read_database(path: &Path) -> Result<AppliedState, SalvageError> {
     // Reading the revision visits every page of the keys.
     state.revision()?;
     Ok(state)
+}
+
+fn read_appended_snapshot(path: &Path) -> Result<AppliedState, SalvageError> {
+    let (snapshot, scratch) = placeholder::extract_snapshot(path)?;
+
+    Ok(AppliedState { _scratch: Some(scratch), ..read_database(&snapshot)? })
 }
 
 /// Converts a snapshot that a leader has sent as segments into a database. Returns `None` if the

@@ -1,18 +1,21 @@
 //! Jobs that back etcd up by copying `member/snap/db`.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use norn_storage::placeholder::TEXT;
-use norn_tests::command::{Output, etcdutl, run};
+use norn_tests::command::{Output, etcdutl, nornctl_path, run};
 use norn_tests::poll::until;
 use norn_tests::req::put;
 use norn_tests::{Cluster, Server, ServerSetup};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 use rustix::io::Errno;
+use rustix::process::Signal;
 
 use crate::backup_and_repair::offline::{assert_has_keys, fill, nornutl};
 use crate::backup_and_repair::salvage::path_str;
@@ -129,6 +132,60 @@ async fn survivor_of_a_lost_quorum_gives_its_data() {
     let backup = stop_and_copy(survivor, "backup.db");
 
     assert_has_keys(&restore(&backup).client(), 3).await;
+}
+
+#[tokio::test]
+async fn start_leaves_the_snapshot_to_its_links_and_needs_no_right_to_write_it() {
+    let mut server = Server::start();
+    fill(&server.client(), 3).await;
+    let database = database_of(&server);
+    let link = server.dir().join("link.db");
+    fs::set_permissions(&database, fs::Permissions::from_mode(0o440)).unwrap();
+    server.terminate();
+    fs::hard_link(&database, &link).unwrap();
+
+    server.try_start().unwrap();
+
+    assert_eq!(database.metadata().unwrap().permissions().mode() & 0o777, 0o440);
+    assert_has_keys(&restore(&link).client(), 3).await;
+}
+
+/// A connection that has sent nothing yet is not closed by the stop.
+#[test]
+fn no_write_is_acknowledged_after_the_snapshot() {
+    let mut server = Server::start();
+    let mut connection = TcpStream::connect(server.client_address()).unwrap();
+    connection.set_read_timeout(Some(TIMEOUT)).unwrap();
+    // The member accepts connections in order, so it has the first one after this request.
+    let mut status = Command::new(nornctl_path());
+    status.args(["endpoint", "status", "--endpoints", &server.client_url()]);
+    run(&mut status, TIMEOUT).ok();
+
+    server.signal(Signal::TERM);
+    server.wait_log("appended a snapshot");
+
+    let request = "POST /v3/kv/put HTTP/1.0\r\nContent-Length: 14\r\n\r\n{\"key\":\"aw==\"}";
+    let mut response = String::new();
+    // The member may have exited by now.
+    let _ = connection.write_all(request.as_bytes());
+    let _ = connection.read_to_string(&mut response);
+    assert!(!response.contains("revision"), "{response}");
+}
+
+#[tokio::test]
+async fn salvage_uses_the_snapshot_of_the_last_stop() {
+    let mut server = Server::start();
+    fill(&server.client(), 3).await;
+    server.terminate();
+    let data_dir = server.data_dir();
+    for lost in ["member/rev", "member/wal"] {
+        fs::remove_dir_all(data_dir.join(lost)).unwrap();
+    }
+
+    let salvaged = server.dir().join("salvaged.db");
+    nornutl(&["salvage", path_str(&data_dir), "--output", path_str(&salvaged)]).ok();
+
+    assert_has_keys(&restore(&salvaged).client(), 3).await;
 }
 
 #[tokio::test]

@@ -56,6 +56,9 @@ pub mod task {
 
 pub(crate) use crate::platform::os::{HAS_PROCFS, memory_limit};
 
+/// Whether other programs can read the data directory.
+pub(crate) const HAS_REAL_FILES: bool = true;
+
 pub mod disk {
     pub(crate) use crate::platform::disk::disable_prefetch;
     pub(crate) use crate::platform::disk::received_snapshot::SnapshotReceiver;

@@ -1,47 +1,68 @@
-//! Appends a snapshot to the placeholder when the member stops.
+//! Appends a snapshot to the placeholder when the member stops, and removes it at the next start.
 
-use std::path::PathBuf;
 use std::rc::Rc;
-use std::time::Duration;
 
 use aws_lc_rs::digest::{Context, SHA256};
-use norn_files::placeholder::{AppendedSnapshot, LeasedPlaceholder};
+use norn_files::placeholder::{
+    AppendedSnapshot, LeasedPlaceholder, is_own_placeholder, is_placeholder_file,
+    remove_appended_snapshot,
+};
+use norn_storage::{DiskError, placeholder, quarantine};
 
-use super::{CopyError, REMEDY, in_background, start_export};
+use super::{CopyError, REMEDY, in_background, placeholder_path, start_export};
 use crate::event_loop::Core;
 use crate::platform::runtime::time;
 
-/// The whole stop must end within the 30 seconds that Kubernetes and the packages' unit allow.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(20);
+/// Moves a placeholder aside whose appended data is not from the last stop. An operator may have
+/// put the only backup there.
+pub(super) fn quarantine_foreign(core: &Core) {
+    let path = placeholder_path(core);
+    if is_own_placeholder(&path) || !is_placeholder_file(&path) {
+        return;
+    }
 
-/// A failure is logged, and does not prevent the stop.
-pub(super) async fn append_and_log(
-    core: &Rc<Core>,
-    path: PathBuf,
-    leased: Option<LeasedPlaceholder>,
-) {
-    let appended = time::timeout(APPEND_TIMEOUT, append(core, path, leased)).await;
+    let (file, dir) =
+        core.with_node(|node| (node.config().etcd_database_file(), node.config().quarantine_dir()));
+    let moved = core.event_loop.with_disk(|disk| {
+        let kept = quarantine::move_into(disk, &dir, &file)?;
+        placeholder::create(disk, &file)?;
+        Ok::<_, DiskError>(kept)
+    });
 
-    match appended.unwrap_or(Err(CopyError::Timeout(APPEND_TIMEOUT))) {
-        Ok(None) => {}
-        Ok(Some(len)) => {
-            let fields = [("bytes", len.cast_signed().into())];
-            core.log.info("appended a snapshot to member/snap/db", &fields);
+    match moved {
+        Ok(kept) => {
+            let reason = "it is not from this member's last stop";
+            let fields = [
+                ("from", file.as_str().into()),
+                ("to", kept.as_str().into()),
+                ("reason", reason.into()),
+            ];
+            core.log.warn("moved to quarantine", &fields);
         }
-        Err(error) => {
-            let error = error.to_string();
-            let fields = [("error", (&error).into()), ("remedy", REMEDY.into())];
-            core.log.error("member/snap/db has no data while this member is stopped", &fields);
-        }
+        Err(error) => log_stale_snapshot(core, &error.to_string()),
     }
 }
 
+/// Removes the snapshot of the last stop.
+pub(super) async fn remove(core: &Core) {
+    let path = placeholder_path(core);
+
+    if let Err(error) = in_background(move || remove_appended_snapshot(&path)).await {
+        log_stale_snapshot(core, &error.to_string());
+    }
+}
+
+fn log_stale_snapshot(core: &Core, error: &str) {
+    let fields = [("error", error.into()), ("remedy", REMEDY.into())];
+    core.log.error("copies of member/snap/db may have old data", &fields);
+}
+
 /// Returns the database's length, or `None` if an operator has replaced the placeholder.
-async fn append(
+pub(super) async fn append(
     core: &Rc<Core>,
-    path: PathBuf,
     leased: Option<LeasedPlaceholder>,
 ) -> Result<Option<u64>, CopyError> {
+    let path = placeholder_path(core);
     let export = start_export(core).await?;
 
     let stop_id = time::unix().as_nanos() as u64;

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use norn_files::placeholder::{Access, DatabaseCopy, LeasedPlaceholder};
 
-use super::{CopyError, REMEDY, Stage, in_background, log_no_copies, start_export};
+use super::{
+    CopyError, REMEDY, Stage, in_background, log_no_copies, placeholder_path, start_export,
+};
 use crate::event_loop::Core;
 use crate::platform::runtime::signal::FileLeaseSignal;
 use crate::platform::runtime::sync::watch;
@@ -24,13 +26,21 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 const TOUCH_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Readers {
-    pub(super) core: Rc<Core>,
-    pub(super) path: PathBuf,
-    pub(super) signal: FileLeaseSignal,
-    pub(super) stage: watch::Receiver<Stage>,
+    core: Rc<Core>,
+    path: PathBuf,
+    signal: FileLeaseSignal,
+    stage: watch::Receiver<Stage>,
 }
 
 impl Readers {
+    /// Returns `None` if the signal of a lease cannot be caught.
+    pub(super) fn new(core: &Rc<Core>, stage: watch::Receiver<Stage>) -> Option<Readers> {
+        let caught = FileLeaseSignal::catch().inspect_err(|error| log_no_copies(core, error));
+        let signal = caught.ok()??;
+
+        Some(Readers { core: Rc::clone(core), path: placeholder_path(core), signal, stage })
+    }
+
     pub(super) async fn install(&self) -> io::Result<Option<LeasedPlaceholder>> {
         let path = self.path.clone();
         in_background(move || LeasedPlaceholder::install(&path)).await
