@@ -93,8 +93,10 @@ impl DatabaseCopies {
                 return None;
             }
 
-            // The lease comes first, so that no reader finds a bare placeholder without one.
             last_snapshot::quarantine_foreign(&core);
+            last_snapshot::close_cached_handle(&core);
+
+            // The lease comes first, so that no reader finds a bare placeholder without one.
             let installed = match &readers {
                 Some(readers) => readers.install().await,
                 None => Ok(None),
@@ -134,7 +136,7 @@ impl DatabaseCopies {
             Err(error) => {
                 let error = error.to_string();
                 let fields = [("error", (&error).into()), ("remedy", REMEDY.into())];
-                core.log.error("member/snap/db gets no snapshot at this stop", &fields);
+                core.log.error("member/snap/db gets no new snapshot at this stop", &fields);
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -186,6 +186,34 @@ async fn salvage_uses_the_snapshot_of_the_last_stop() {
     nornutl(&["salvage", path_str(&data_dir), "--output", path_str(&salvaged)]).ok();
 
     assert_has_keys(&restore(&salvaged).client(), 3).await;
+}
+
+#[tokio::test]
+async fn salvage_ignores_the_snapshot_of_another_cluster() {
+    let (mut server, mut other) = (Server::start(), Server::start());
+    fill(&server.client(), 3).await;
+    fill(&other.client(), 20).await;
+    server.terminate();
+    fs::rename(stop_and_copy(&mut other, "other.db"), database_of(&server)).unwrap();
+
+    let salvaged = server.dir().join("salvaged.db");
+    nornutl(&["salvage", path_str(&server.data_dir()), "--output", path_str(&salvaged)]);
+
+    assert_has_keys(&restore(&salvaged).client(), 3).await;
+}
+
+#[test]
+fn start_frees_the_space_of_the_snapshot() {
+    let mut server = Server::start();
+    server.terminate();
+    let snapshot = database_of(&server).metadata().unwrap();
+
+    server.try_start().unwrap();
+
+    // A later file may reuse the inode, but it has a name then.
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", server.pid())).unwrap();
+    let mut open_files = descriptors.filter_map(|entry| entry.ok()?.path().metadata().ok());
+    assert!(!open_files.any(|file| file.ino() == snapshot.ino() && file.nlink() == 0));
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use norn_storage::{DiskError, placeholder, quarantine};
 
 use super::{CopyError, REMEDY, in_background, placeholder_path, start_export};
 use crate::event_loop::Core;
-use crate::platform::runtime::time;
+use crate::platform::runtime::{disk, time};
 
 /// Moves a placeholder aside whose appended data is not from the last stop. An operator may have
 /// put the only backup there.
@@ -41,6 +41,13 @@ pub(super) fn quarantine_foreign(core: &Core) {
         }
         Err(error) => log_stale_snapshot(core, &error.to_string()),
     }
+}
+
+/// Startup has read the placeholder, and its handle would keep a removed snapshot's space in use.
+pub(super) fn close_cached_handle(core: &Core) {
+    let file = core.with_node(|node| node.config().etcd_database_file());
+
+    disk::close_replaced(&core.reader(), &file);
 }
 
 /// Removes the snapshot of the last stop.
