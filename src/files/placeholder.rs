@@ -77,7 +77,8 @@ pub struct LeasedPlaceholder {
 }
 
 impl LeasedPlaceholder {
-    /// Replaces the member's own placeholder with a bare, leased one. Returns `None` for any other file.
+    /// Replaces the member's own placeholder with a bare, leased one. Returns `None` for any other
+    /// file.
     /// The process must already handle `SIGIO`, which would otherwise end it.
     ///
     /// The file is always new, because only its owner can lease it, and only if nobody has it open.

@@ -43,10 +43,7 @@ impl MemberDirs {
 
         // WAL segments are recycled and overwritten, so they must be copied.
         capture_files(&self.wal(), &kept.join("wal"), copy_sparse)?;
-        capture_files(&self.data_dir.join("member/snap"), &kept.join("snap"), |from, to| {
-            let is_placeholder = from.ends_with(DATABASE) && is_placeholder_file(from);
-            if is_placeholder { write_placeholder(to) } else { link_or_copy(from, to) }
-        })?;
+        capture_files(&self.data_dir.join("member/snap"), &kept.join("snap"), capture_snap_file)?;
 
         self.capture_quarantine(&kept)?;
 
@@ -71,7 +68,7 @@ impl MemberDirs {
         for subdir in ["snap", "rev"] {
             let from = self.data_dir.join("member").join(subdir);
             capture_changing_files(&from, &kept.join(subdir), &mut |from, to| {
-                // A running member has only the placeholder there, and would wait for its own lease.
+                // This is the placeholder, and opening it would wait for the member's own lease.
                 if from.ends_with(DATABASE) {
                     write_placeholder(to)?;
                 } else if !entries::try_link(from, to)? {
@@ -99,6 +96,12 @@ impl MemberDirs {
         create_private_dir(&run_dir.join(RECEIVED))?;
         link_or_copy(&self.data_dir.join(file.as_str()), &received_path(run_dir, n)).map(drop)
     }
+}
+
+fn capture_snap_file(from: &Path, to: &Path) -> io::Result<()> {
+    let is_placeholder = from.ends_with(DATABASE) && is_placeholder_file(from);
+
+    if is_placeholder { write_placeholder(to) } else { link_or_copy(from, to) }
 }
 
 /// The node reads only the placeholder's text, so a recording needs no appended snapshot.

@@ -5,13 +5,11 @@ use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use norn_command::temporary::Temporary;
 use norn_files::entries::{self, parent};
 use norn_files::placeholder::{has_appended_snapshot, is_placeholder_file};
 use norn_storage::placeholder::SNAPSHOT_OFFSET;
 
 use super::MemberError;
-use super::source::temporary_dir;
 use crate::bbolt::Database;
 use crate::files::FileError;
 
@@ -43,14 +41,13 @@ pub(crate) fn resolve(path: &Path) -> Result<PathBuf, MemberError> {
     }
 }
 
-/// Writes the snapshot that is appended to a placeholder into a temporary directory, and verifies
-/// it. Returns its path, and that directory.
+/// Writes the snapshot that is appended to a placeholder into `dir`, and verifies it. Returns its
+/// path.
 ///
 /// # Errors
 /// The snapshot is incomplete or damaged, or the disk is full.
-pub(crate) fn extract_snapshot(placeholder: &Path) -> Result<(PathBuf, Temporary), MemberError> {
-    let scratch = temporary_dir()?;
-    let snapshot = scratch.path().join("snapshot.db");
+pub(crate) fn extract_snapshot(placeholder: &Path, dir: &Path) -> Result<PathBuf, MemberError> {
+    let snapshot = dir.join("snapshot.db");
 
     let mut source = File::open(placeholder).map_err(FileError::at(placeholder))?;
     source.seek(SeekFrom::Start(SNAPSHOT_OFFSET as u64)).map_err(FileError::at(placeholder))?;
@@ -64,5 +61,5 @@ pub(crate) fn extract_snapshot(placeholder: &Path) -> Result<(PathBuf, Temporary
         Database::from_file(&snapshot).and_then(|database| database.verify_checksum(&snapshot));
     verified.map_err(|_| MemberError::DamagedAppendedSnapshot { path: placeholder.to_owned() })?;
 
-    Ok((snapshot, scratch))
+    Ok(snapshot)
 }

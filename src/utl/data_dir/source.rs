@@ -38,7 +38,8 @@ impl SourceDatabase {
     ) -> Result<SourceDatabase, MemberError> {
         let path = &placeholder::resolve(path)?;
         if has_appended_snapshot(path) {
-            let (snapshot, scratch) = placeholder::extract_snapshot(path)?;
+            let scratch = temporary_dir()?;
+            let snapshot = placeholder::extract_snapshot(path, scratch.path())?;
             return Ok(SourceDatabase::temporary(snapshot, scratch));
         }
 

@@ -211,7 +211,8 @@ fn read_database(path: &Path) -> Result<AppliedState, SalvageError> {
 }
 
 fn read_appended_snapshot(path: &Path) -> Result<AppliedState, SalvageError> {
-    let (snapshot, scratch) = placeholder::extract_snapshot(path)?;
+    let scratch = source::temporary_dir()?;
+    let snapshot = placeholder::extract_snapshot(path, scratch.path())?;
 
     Ok(AppliedState { _scratch: Some(scratch), ..read_database(&snapshot)? })
 }
