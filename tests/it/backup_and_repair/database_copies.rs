@@ -190,7 +190,8 @@ async fn salvage_uses_the_snapshot_of_the_last_stop() {
 
 #[tokio::test]
 async fn salvage_ignores_the_snapshot_of_another_cluster() {
-    let (mut server, mut other) = (Server::start(), Server::start());
+    let mut server = Server::start();
+    let mut other = Server::start();
     fill(&server.client(), 3).await;
     fill(&other.client(), 20).await;
     server.terminate();
