@@ -103,6 +103,11 @@ fn data_dir_of_version_af681793_opens() {
     assert_opens_with_all_data("norn-af681793", 910_392_379, false);
 }
 
+#[test]
+fn data_dir_of_version_151ff2d5_opens() {
+    assert_opens_with_all_data("norn-151ff2d5", 2_641_693_662, false);
+}
+
 /// Prepares a member of the sample `norn-552cf8ed-transfer`.
 ///
 /// The member `n2` has the same data as the other samples. It was killed early in a transfer of
