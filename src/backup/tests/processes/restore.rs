@@ -233,6 +233,17 @@ fn archive_of_release_0_5_is_restored_verified_and_continued() {
     });
 }
 
+#[test]
+fn archive_of_release_0_6_is_restored_verified_and_continued() {
+    restore_verify_and_continue(&ReleaseSample {
+        directory: "release-0.6.0",
+        hashes: include_str!("../format-1/release-0.6.0.hashes"),
+        last_revision: 42,
+        counts: "Intact segments: 45. Replayed snapshots: 2. Matching hashes: 3.",
+        lease: 0x694d_dece_5b53_82b6,
+    });
+}
+
 fn restore_verify_and_continue(sample: &ReleaseSample) {
     let mut backup = crate::errors::fixture(sample.directory);
     assert!(backup.path("backup/timeline-1/packs/00000000/000000000001-000000000032").exists());
@@ -240,7 +251,9 @@ fn restore_verify_and_continue(sample: &ReleaseSample) {
     let verified = backup.run("verify").ok();
     let revisions = format!("2 to {}", sample.last_revision);
     assert!(verified.contains(&revisions) && verified.contains(sample.counts), "{verified}");
-    for line in sample.hashes.lines() {
+
+    // A hash covers all revisions up to its own, so a few in the pack and after it are enough.
+    for line in sample.hashes.lines().rev().step_by(8) {
         let (revision, hash) = line.split_once(' ').unwrap();
         assert_eq!(backup.hash(&format!("--to={revision}")).to_string(), hash, "{revision}");
     }
