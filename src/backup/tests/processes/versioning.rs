@@ -110,18 +110,22 @@ fn slow_listings_fail_no_command_and_status_names_the_lifecycle_rule() {
     assert!(!backup.run("status").ok().contains("Warning"));
 
     is_slow.store(true, SeqCst);
-    let snapshots = follower.metric("snapshots_total");
     let [text, json, _] = std::thread::scope(|scope| {
         let backup = &backup;
         let lines = ["status --max-age=11s", "status -w json", "restore --to=latest --output=x"];
         let commands = lines.map(|line| scope.spawn(move || backup.run(line).ok()));
 
-        // A snapshot needs listings, while the uploads of segments are fast. The first snapshot
-        // may have had its listings already.
-        write_until("snapshots_total", snapshots + 1.0);
-        write_until("snapshots_total", snapshots + 2.0);
+        // The uploads of segments are fast, and do not wait for the follower's own listings.
+        poll::until("the commands", TIMEOUT, || {
+            follower.wait_saved(kv.put("key", "value"));
+            commands.iter().all(|command| command.is_finished()).then_some(())
+        });
         commands.map(|command| command.join().unwrap())
     });
+
+    // A snapshot has become due meanwhile, and must outlast the slow listing that it waits for.
+    is_slow.store(false, SeqCst);
+    write_until("snapshots_total", follower.metric("snapshots_total") + 1.0);
     assert_eq!(follower.metric("store_failures_total"), 0.0);
 
     let rule = documented_rule();
@@ -130,7 +134,6 @@ fn slow_listings_fail_no_command_and_status_names_the_lifecycle_rule() {
     assert!(json["warning"].as_str().unwrap().contains(&rule), "{json}");
     assert_eq!(follower.log().matches("Add this lifecycle rule").count(), 1);
 
-    is_slow.store(false, SeqCst);
     follower.stop();
     assert_eq!(backup.hash("--to=latest"), kv.hash(0));
 }
