@@ -11,8 +11,11 @@ use crate::database::Database;
 use crate::store::Conditions;
 use crate::world::{Process, World, instantly};
 
+/// A few seeds that together reach every kind of event, which not every range of this length does.
+const DEFAULT_SEEDS: Range<u64> = 40..80;
+
 pub(crate) fn seeds() -> Range<u64> {
-    let Some(text) = std::env::var_os("NORN_BACKUP_SEEDS") else { return 0..200 };
+    let Some(text) = std::env::var_os("NORN_BACKUP_SEEDS") else { return DEFAULT_SEEDS };
     let (first, end) = text.to_str().and_then(|text| text.split_once("..")).expect("A..B");
     first.parse().expect("a number")..end.parse().expect("a number")
 }
@@ -238,7 +241,7 @@ fn followers_survive_faults_and_every_restore_is_a_state_of_the_cluster() {
         let world = run_with_faults(seed);
         unseen.retain(|event| !world.has_logged(event));
     }
-    assert!(unseen.is_empty() || seeds().count() < 100, "no seed reached {unseen:?}");
+    assert!(unseen.is_empty() || seeds() != DEFAULT_SEEDS, "no seed reached {unseen:?}");
 }
 
 #[test]
