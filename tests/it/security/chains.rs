@@ -16,7 +16,7 @@ use rustls::server::danger::ClientCertVerifier as _;
 use serde_json::Value;
 
 /// `NORN_CHAIN_SEEDS=FIRST..END` selects others. `.ci/run` tries 10,000.
-const DEFAULT_SEEDS: &str = "0..1000";
+const DEFAULT_SEEDS: &str = "0..40";
 
 /// How many differences a failure describes.
 const PRINTED_MAX: usize = 20;
