@@ -1,5 +1,5 @@
-//! Every runbook, one after the other in one cluster per mode. Each step causes the incident, runs
-//! the page's commands, and leaves the cluster healthy.
+//! Every runbook, in one of three clusters, which differ in their mode. Each step causes the
+//! incident, runs the page's commands, and leaves the cluster healthy.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
@@ -23,29 +23,30 @@ const YEAR_3000: f64 = 32_503_680_000.0;
 
 type Step = fn(&mut Site, &Runbook);
 
-const STEPS: &[(&str, Step)] = &[
-    ("A member is down", member_is_down),
-    ("There is no leader", there_is_no_leader),
-    ("Members wait", members_wait),
-    ("A member was replaced", member_was_replaced),
-    ("A member lags", member_lags),
-    ("Writes are slow", writes_are_slow),
-    ("Requests fail", requests_fail),
-    ("Find a heavy client", heavy_client),
-    ("Find what fills the database", database_fills),
-    ("An alarm is raised", alarm_is_raised),
-    ("A disk is full", disk_is_full),
-    ("A disk is stalled", disk_is_stalled),
-    ("Check for corruption", file_is_corrupt),
-    ("Data inconsistency", hashes_are_compared),
-    ("Two clusters have met", two_clusters_meet),
-    ("A majority was rolled back", majority_is_rolled_back),
-    ("A clock is wrong", clocks_are_compared),
-    ("The root password is lost", root_password_is_reset),
-    ("A certificate expires", certificate_is_rotated),
-    ("The backup is unhealthy", backup_stops),
-    ("Find who deleted a key", key_is_deleted),
-    ("Bring back deleted keys", keys_are_brought_back),
+/// A runbook is followed in two modes only if its procedure differs between them.
+const STEPS: &[(&str, Step, &[Mode])] = &[
+    ("A member is down", member_is_down, &[Mode::Auto]),
+    ("There is no leader", there_is_no_leader, &[Mode::New]),
+    ("Members wait", members_wait, &[Mode::Auto]),
+    ("A member was replaced", member_was_replaced, &[Mode::Join, Mode::New]),
+    ("A member lags", member_lags, &[Mode::Auto]),
+    ("Writes are slow", writes_are_slow, &[Mode::Auto]),
+    ("Requests fail", requests_fail, &[Mode::Auto]),
+    ("Find a heavy client", heavy_client, &[Mode::Auto]),
+    ("Find what fills the database", database_fills, &[Mode::Join]),
+    ("An alarm is raised", alarm_is_raised, &[Mode::Join]),
+    ("A disk is full", disk_is_full, &[Mode::Join]),
+    ("A disk is stalled", disk_is_stalled, &[Mode::Join]),
+    ("Check for corruption", file_is_corrupt, &[Mode::New]),
+    ("Data inconsistency", hashes_are_compared, &[Mode::New]),
+    ("Two clusters have met", two_clusters_meet, &[Mode::Auto]),
+    ("A majority was rolled back", majority_is_rolled_back, &[Mode::New]),
+    ("A clock is wrong", clocks_are_compared, &[Mode::Auto]),
+    ("The root password is lost", root_password_is_reset, &[Mode::Join]),
+    ("A certificate expires", certificate_is_rotated, &[Mode::Join]),
+    ("The backup is unhealthy", backup_stops, &[Mode::Join]),
+    ("Find who deleted a key", key_is_deleted, &[Mode::Join]),
+    ("Bring back deleted keys", keys_are_brought_back, &[Mode::Join]),
 ];
 
 /// A section of the page.
@@ -76,9 +77,10 @@ impl Runbook {
 fn every_runbook_has_a_step() {
     let runbooks = Runbook::all();
     let titles: Vec<&str> = runbooks.iter().map(Runbook::title).collect();
-    let tested: Vec<&str> = STEPS.iter().map(|(title, _)| *title).collect();
+    let tested: Vec<&str> = STEPS.iter().map(|(title, ..)| *title).collect();
 
     assert_eq!(tested, titles);
+    assert!(STEPS.iter().all(|(.., modes)| !modes.is_empty()));
 }
 
 #[test]
@@ -98,20 +100,20 @@ fn every_runbook_is_a_numbered_procedure_in_the_table_of_symptoms() {
 
 #[test]
 fn with_auto() {
-    follow_all(Mode::Auto);
+    follow_runbooks_of(Mode::Auto);
 }
 
 #[test]
 fn with_join() {
-    follow_all(Mode::Join);
+    follow_runbooks_of(Mode::Join);
 }
 
 #[test]
 fn with_new() {
-    follow_all(Mode::New);
+    follow_runbooks_of(Mode::New);
 }
 
-fn follow_all(mode: Mode) {
+fn follow_runbooks_of(mode: Mode) {
     if !has_strace() || !["curl", "jq"].into_iter().all(require_program) {
         return;
     }
@@ -126,7 +128,11 @@ fn follow_all(mode: Mode) {
     }
     site.bootstrap();
 
-    for ((title, step), runbook) in STEPS.iter().zip(Runbook::all()) {
+    for ((title, step, modes), runbook) in STEPS.iter().zip(Runbook::all()) {
+        if !modes.contains(&mode) {
+            continue;
+        }
+
         println!("{title}");
         step(&mut site, &runbook);
         site.writer.wait_for_writes();
@@ -180,11 +186,6 @@ fn there_is_no_leader(site: &mut Site, runbook: &Runbook) {
 }
 
 fn members_wait(site: &mut Site, runbook: &Runbook) {
-    // With etcd's states, a member exits instead.
-    if site.mode == Mode::New {
-        return;
-    }
-
     site.kill_hosts([1]);
     site.hosts[2].unmount("lost");
     site.hosts[2].launch();
