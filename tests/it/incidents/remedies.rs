@@ -1,4 +1,4 @@
-//! Each remedy is provoked in every mode in which a member can give it, and then followed.
+//! Each remedy is provoked, and then followed.
 
 use std::fs;
 
@@ -22,19 +22,20 @@ macro_rules! remedies {
     };
 }
 
-// With `new`, no member waits, so the remedies for waiting members do not occur. With `auto`, empty
-// members bootstrap instead of asking for a restore.
+// `auto` and `join` differ only in whether empty members bootstrap, so one of them stands for both.
+// A remedy is also followed with `new` if its steps differ there. The runbooks have
+// `second_cluster` with `auto`.
 remedies! {
-    Wait: name_in_use in auto, join;
-    StartMembers: two_members_down in auto, join, new;
-    RepairConnections: hung_disks in auto, join, new;
-    CorrectFlags: wrong_token in auto, join;
-    FindDirectory: volumes_hide_successors in auto, join;
-    Replace: lost_wal in auto, join, new;
-    Recover: lost_majority in auto, join, new;
+    Wait: name_in_use in auto;
+    StartMembers: two_members_down in join;
+    RepairConnections: hung_disks in auto;
+    CorrectFlags: wrong_token in join;
+    FindDirectory: volumes_hide_successors in auto;
+    Replace: lost_wal in join, new;
+    Recover: lost_majority in auto, new;
     Restore: all_volumes_lost in join;
-    Salvage: only_damaged_copy in auto, join, new;
-    ChooseCluster: second_cluster in auto, join, new;
+    Salvage: only_damaged_copy in join, new;
+    ChooseCluster: second_cluster in new;
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn name_in_use(site: &mut Site) {
     host.start();
 }
 
-pub(crate) fn two_members_down(site: &mut Site) {
+fn two_members_down(site: &mut Site) {
     site.kill_hosts([1, 2]);
 
     let advice = site.hosts[0].wait_for_advice_with(Remedy::StartMembers, "Start n2 and n3,");
