@@ -80,6 +80,7 @@ fn unfinished_restore_is_not_taken_for_an_empty_directory() {
 }
 
 const EQUAL_WRITES: &str = "for n in $(seq 6); do nornctl put small $n; done";
+const ROLLBACKS_MAX: usize = 20;
 
 fn newest_checkpoint_term(data_dir: &std::path::Path) -> i64 {
     let files = fs::read_dir(data_dir.join("member/snap")).unwrap().flatten();
@@ -97,6 +98,21 @@ fn last_logged_term(server: &norn_tests::Server) -> i64 {
     };
 
     server.lines().iter().rev().find_map(term_of).expect("a member logs its first role")
+}
+
+/// Starts the first two members on the copies of their disks, in `term` or a later one. In an
+/// earlier one, the third member would become their leader.
+fn roll_back_majority(site: &mut Site, term: i64) {
+    site.kill_hosts([0, 1]);
+    for host in &site.hosts[..2] {
+        site.shell.sh(&format!("rm -r {0} && cp -a {0}.vm {0}", host.data_dir().display()));
+    }
+    site.start_hosts([0, 1]);
+
+    while site.header_field_at(0, "raft_term") < term {
+        site.kill_hosts([0, 1]);
+        site.start_hosts([0, 1]);
+    }
 }
 
 /// Only the third member, which is stopped, has the key `precious`. The others were rolled back,
@@ -136,25 +152,25 @@ fn site_with_rolled_back_majority(later_writes: &str, catch_up_entries: u64) -> 
         equal_rounds += 1;
     };
 
-    for host in &site.hosts[..2] {
-        host.mount(&host.data_dir().with_extension("vm"));
-    }
-    site.start_hosts([0, 1]);
-
-    // After a split vote, the survivor has a later term, and would become the leader.
-    while site.header_field_at(0, "raft_term") < survivors_term {
-        site.kill_hosts([0, 1]);
-        site.start_hosts([0, 1]);
-    }
-
     site.shell.sh(&format!("export ETCDCTL_ENDPOINTS={}", site.hosts[0].client_url()));
-    site.run_until_accepted(later_writes);
-    for _ in 0..equal_rounds {
-        site.run_until_accepted(EQUAL_WRITES);
-    }
 
-    // These writes outweigh the store, so only `catch_up_entries` keeps them in the log.
-    site.shell.sh("for n in $(seq 20); do printf %050000d $n | nornctl put large; done");
+    // Both sides must use the same term for the repeated indexes, or the numbers alone would show
+    // the rollback. A split vote takes another term, and then the rollback is repeated.
+    let has_same_term = (0..ROLLBACKS_MAX).any(|_| {
+        roll_back_majority(&mut site, survivors_term);
+
+        site.run_until_accepted(later_writes);
+        for _ in 0..equal_rounds {
+            site.run_until_accepted(EQUAL_WRITES);
+        }
+
+        // These writes outweigh the store, so only `catch_up_entries` keeps them in the log.
+        site.shell.sh("for n in $(seq 20); do printf %050000d $n | nornctl put large; done");
+
+        site.header_field_at(0, "raft_term") == survivors_term
+    });
+    assert!(has_same_term, "every election has gone beyond term {survivors_term}");
+
     site.shell.sh(&format!("nornctl compaction --physical {}", site.revision_at(0)));
     site.shell.sh("for n in $(seq 12); do nornctl put small $n; done");
     site
