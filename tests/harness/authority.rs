@@ -34,7 +34,7 @@ impl TestCa {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
 
-        let key = KeyPair::generate().expect("a key");
+        let key = generate_key();
         let issuer = CertifiedIssuer::self_signed(params, key).expect("an authority");
         let file = write(dir, &format!("{name}.crt"), issuer.pem().as_bytes());
         TestCa { issuer, dir: dir.to_owned(), file }
@@ -67,7 +67,7 @@ impl TestCa {
         let mut params = params.clone();
         params.use_authority_key_identifier_extension = true;
 
-        let key = KeyPair::generate().expect("a key");
+        let key = generate_key();
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         CertAndKey {
             cert: write(&self.dir, &format!("{name}.pem"), certificate.pem().as_bytes()),
@@ -96,6 +96,11 @@ impl TestCa {
         let list = list.signed_by(&self.issuer).expect("a list");
         write(&self.dir, "revoked.crl", list.der())
     }
+}
+
+/// A handshake costs several times as much with the library's default, which is P-384.
+fn generate_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
 }
 
 /// Makes certificates with openssl, as most guides do. It can also make kinds that `rcgen` cannot.
