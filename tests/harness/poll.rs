@@ -4,8 +4,14 @@
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
-/// Pause between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// The pause before the next check. It grows with the wait, because most checks cost a server a
+/// request, and take the CPU from the work that is awaited.
+fn pause_after(waited: Duration) -> Duration {
+    (waited / 10).clamp(PAUSE_MIN, PAUSE_MAX)
+}
 
 /// Calls `check` until it returns `Some`. Panics with `what` after `limit`.
 pub fn until<T>(what: &str, limit: Duration, check: impl FnMut() -> Option<T>) -> T {
@@ -20,7 +26,7 @@ pub fn within<T>(limit: Duration, mut check: impl FnMut() -> Option<T>) -> Optio
         if found.is_some() || start.elapsed() >= limit {
             return found;
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(pause_after(start.elapsed()));
     }
 }
 
@@ -41,6 +47,6 @@ pub async fn until_async<T>(
             return found;
         }
         assert!(start.elapsed() < limit, "gave up after {limit:?} waiting for: {what}");
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(pause_after(start.elapsed())).await;
     }
 }

@@ -137,9 +137,11 @@ async fn simple_tokens_expire_after_auth_token_ttl() {
         let start = Instant::now();
         // Every use of a token renews it, so root's stays valid. Alice's is unused for three times
         // its TTL.
-        while start.elapsed() < Duration::from_secs(3) {
+        until_async("three TTLs of the token", Duration::from_secs(30), async || {
             read(&root).await.expect("a token that is used all the time");
-        }
+            (start.elapsed() >= Duration::from_secs(3)).then_some(())
+        })
+        .await;
         assert_eq!(read(&alice).await.is_ok(), lives, "{flag}");
     }
 }
