@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use norn_tests::cluster::initial_cluster;
 use norn_tests::command::{Output, find_tool, nornutl_path, run};
 use norn_tests::poll::until_async;
@@ -219,8 +220,9 @@ async fn snapshot_preserves_thousands_of_leases() {
     let mut server = Server::start_with(ServerSetup::single_member());
     let client = server.client();
     fill(&client, 10).await;
-    for id in 1..=LEASES {
-        client.lease_grant(id, 3600).await.unwrap();
+    for first in (1..=LEASES).step_by(100) {
+        let grants = (first..first + 100).map(|id| client.lease_grant(id, 3600));
+        try_join_all(grants).await.unwrap();
     }
     save_snapshot_and_wipe(&mut server).await;
     restore(&server, &[]).ok();
