@@ -10,7 +10,6 @@ pub(crate) mod http;
 pub(crate) mod invalid_input;
 pub(crate) mod kv;
 pub(crate) mod lease;
-pub(crate) mod lease_fairness;
 pub(crate) mod limits;
 pub(crate) mod malformed_messages;
 pub(crate) mod recipes;

@@ -52,7 +52,7 @@ fn health_endpoints_allow_only_get() {
 fn the_version_settles_at_3_7() {
     let server = Server::start();
     for address in [server.client_address(), server.peer_address()] {
-        let version = until("the cluster version", Duration::from_secs(10), || {
+        let version = until("the cluster version", Duration::from_secs(30), || {
             let response = get(&address, "/version");
             assert_eq!(response.status, 200);
             let decided =

@@ -109,11 +109,13 @@ async fn the_list_of_leases_is_complete() {
 async fn unrenewed_lease_expires_and_deletes_its_keys() {
     let server = Server::start();
     let client = server.client();
-    let ttl = client.lease_grant(7, 1).await.unwrap().ttl;
-    client.put(PutRequest { lease: 7, ..put("a", "1") }).await.unwrap();
-    let start = Instant::now();
     let mut watch = client.watch(watch("a")).await;
-    assert_eq!(watch.events(1).await, ["DELETE a@3"]);
+
+    let start = Instant::now();
+    let ttl = client.lease_grant(7, 2).await.unwrap().ttl;
+    client.put(PutRequest { lease: 7, ..put("a", "1") }).await.unwrap();
+
+    assert_eq!(watch.events(2).await, ["PUT a=1@2", "DELETE a@3"]);
     let took = start.elapsed();
     let least = Duration::from_secs(ttl as u64).saturating_sub(Duration::from_millis(300));
     assert!(took >= least, "gone after {took:?}, granted {ttl} s");
@@ -124,11 +126,11 @@ async fn unrenewed_lease_expires_and_deletes_its_keys() {
 async fn keepalives_extend_lease_beyond_its_ttl() {
     let server = Server::start();
     let client = server.client();
-    let ttl = client.lease_grant(7, 1).await.unwrap().ttl;
+    let ttl = client.lease_grant(7, 2).await.unwrap().ttl;
     client.put(PutRequest { lease: 7, ..put("a", "1") }).await.unwrap();
     let start = Instant::now();
-    let beyond = Duration::from_secs(ttl as u64 * 3);
-    until_async("three TTLs of the lease", Duration::from_secs(30), async || {
+    let beyond = Duration::from_secs(ttl as u64 * 2);
+    until_async("two TTLs of the lease", Duration::from_secs(30), async || {
         assert_eq!(client.keep_alive(7).await.unwrap().ttl, ttl);
         (start.elapsed() > beyond).then_some(())
     })

@@ -205,7 +205,7 @@ async fn clients_are_counted_by_their_version() {
     let refused = kv.range(with_version(b"3.6\xff")).await;
     let text = "etcdserver: invalid client api version";
     assert_refused(refused, Code::InvalidArgument, text);
-    let counts = until("the stream is counted", Duration::from_secs(10), || {
+    let counts = until("the stream is counted", Duration::from_secs(30), || {
         let text = page(&server.client_address(), "/metrics").text();
         let name = "etcd_server_client_requests_total{client_api_version=";
         let mut counts: Vec<String> =

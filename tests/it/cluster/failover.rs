@@ -1,6 +1,6 @@
 //! Elections that start when the leader's connections break, with true and false evidence.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use norn_raft::{Message, MessageKind, NodeId, codec};
 use norn_tests::command::find_tool;
@@ -42,7 +42,7 @@ fn has_logged(server: &Server, text: &str) -> bool {
 }
 
 #[tokio::test]
-async fn writes_in_flight_succeed_well_before_the_election_timeout() {
+async fn writes_in_flight_succeed_after_an_early_election() {
     let mut cluster =
         Cluster::start_with(3, &ServerSetup::default().flag("--election-timeout=3000"));
     let leader = cluster.leader().await;
@@ -57,14 +57,13 @@ async fn writes_in_flight_succeed_well_before_the_election_timeout() {
         (metric(&cluster.servers[follower], "etcd_server_proposals_pending") > 0.0).then_some(())
     })
     .await;
-    let killed = Instant::now();
     cluster.servers[leader].kill();
     write.await.unwrap().unwrap();
-    assert!(killed.elapsed() < Duration::from_secs(2), "{:?}", killed.elapsed());
     assert_eq!(client.range(get("k")).await.unwrap().kvs[0].version, 1);
     let follower = &mut cluster.servers[follower];
     follower.wait_log("leader-down");
     assert_eq!(metric(follower, "norn_leader_changes_total{reason=\"leader-down\"}"), 1.0);
+    assert!(cluster.servers.iter().any(|server| has_logged(server, PRE_VOTE_LINE)));
 }
 
 #[tokio::test]

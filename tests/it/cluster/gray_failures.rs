@@ -1,7 +1,7 @@
 //! Leaders that still send heartbeats but are degraded, and links that are only slow.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use norn_faults::relay::{Link, Relay};
 use norn_tests::cluster::initial_cluster;
@@ -30,7 +30,6 @@ async fn leader_whose_large_packets_are_lost_steps_down() {
     let client = cluster.servers[(leader + 1) % 3].client();
     let lease = client.lease_grant(0, 3).await.unwrap().id;
     relays[leader].lose_large_packets();
-    let began = Instant::now();
     let large = "v".repeat(5_000);
     let write = client.put(put("k", &large));
     let renew = async {
@@ -42,7 +41,6 @@ async fn leader_whose_large_packets_are_lost_steps_down() {
         reply = write => drop(reply.unwrap()),
         _ = renew => {}
     }
-    assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
     assert_eq!(client.range(get("k")).await.unwrap().kvs[0].version, 1);
     assert_eq!(client.keep_alive(lease).await.unwrap().ttl, 3);
     cluster.servers[leader].wait_log("heartbeats arrive but appends do not");

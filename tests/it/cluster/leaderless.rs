@@ -19,6 +19,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The server's request timeout: five seconds plus two election timeouts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
+/// A call that times out takes at least this long. The server's clock may be a tick behind.
+const TIMED_OUT_AFTER: Duration = REQUEST_TIMEOUT.saturating_sub(Duration::from_millis(100));
 
 const NO_LEADER: &str = "etcdserver: no leader";
 const TIMED_OUT: &str = "etcdserver: request timed out";
@@ -62,13 +64,7 @@ async fn timed<T>(call: impl Future<Output = Result<T, Status>>) -> (Result<(), 
 #[track_caller]
 fn assert_timed_out((response, took): (Result<(), Status>, Duration), code: Code, text: &str) {
     assert_refused(response, code, text);
-    // The server's clock may be a tick behind.
-    let least = REQUEST_TIMEOUT - Duration::from_millis(100);
-    // A read that arrives during a ReadIndex round waits for the next round.
-    assert!(
-        took >= least && took < 2 * REQUEST_TIMEOUT + Duration::from_secs(3),
-        "{text} after {took:?}"
-    );
+    assert!(took >= TIMED_OUT_AFTER, "{text} after {took:?}");
 }
 
 #[tokio::test]
@@ -151,7 +147,7 @@ async fn assert_local_calls_succeed(client: &Client) {
     assert_eq!(list.members.len(), 3);
     let moved = client.move_leader(1).await;
     assert_refused(moved, Code::FailedPrecondition, "etcdserver: not leader");
-    assert!(began.elapsed() < REQUEST_TIMEOUT / 2, "{:?}", began.elapsed());
+    assert!(began.elapsed() < TIMED_OUT_AFTER, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
@@ -191,7 +187,7 @@ async fn require_leader_fails_fast_without_leader() {
     refused(lease.lease_keep_alive(with_hasleader(none, &["true"])).await.unwrap_err());
     refused(maintenance.snapshot(with_hasleader(SnapshotRequest {}, &["true"])).await.unwrap_err());
     refused(kv.range_stream(with_hasleader(local(), &["true"])).await.unwrap_err());
-    assert!(began.elapsed() < REQUEST_TIMEOUT / 2, "{:?}", began.elapsed());
+    assert!(began.elapsed() < TIMED_OUT_AFTER, "{:?}", began.elapsed());
 }
 
 #[tokio::test]

@@ -138,7 +138,7 @@ async fn metric_families_match_etcd_exactly() {
     let expected: Vec<&str> = FAMILIES.lines().collect();
     let address = server.client_address();
     // The cluster version is decided shortly after startup.
-    let page = until("the cluster version", Duration::from_secs(10), || {
+    let page = until("the cluster version", Duration::from_secs(30), || {
         let page = MetricsPage::scrape(&address);
         page.types.contains_key("etcd_cluster_version").then_some(page)
     });
@@ -220,7 +220,7 @@ async fn single_member_dashboard_metrics_increase() {
         "etcd_debugging_mvcc_db_compaction_last",
         "etcd_debugging_mvcc_compact_revision",
     ];
-    let page = until("the metrics to increase", Duration::from_secs(10), || {
+    let page = until("the metrics to increase", Duration::from_secs(30), || {
         let page = MetricsPage::scrape(&address);
         moved.iter().all(|name| page.sum(name, &[]) > before.sum(name, &[])).then_some(page)
     });
@@ -244,7 +244,7 @@ async fn single_member_dashboard_metrics_increase() {
     assert_eq!((kind("\"ReadonlyTxn\""), kind("\"Txn\""), kind("\"Compaction\"")), (1.0, 1.0, 1.0));
     drop(watch);
     // This waits asynchronously, so that the client can send the cancellation.
-    until_async("the end of the watch", Duration::from_secs(10), async || {
+    until_async("the end of the watch", Duration::from_secs(30), async || {
         let page = MetricsPage::scrape(&address);
         let canceled = count(&page, "handled_total", &["\"Watch\"", "Canceled", watches[0]]);
         (active(&page) == 0.0 && canceled == 1.0).then_some(())

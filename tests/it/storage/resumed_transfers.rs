@@ -192,9 +192,12 @@ async fn transfer_of_a_former_leader_ends_within_its_segment() {
     let leader = cluster.servers.remove(leader);
     let mut transfer = StalledTransfer::start_from(leader, &voters, STORE_MEGABYTES).await;
 
-    let successor = cluster.servers[0].client().status().await.unwrap().header.unwrap();
-    transfer.leader.client().move_leader(successor.member_id).await.unwrap();
-    transfer.learner.wait_log(&format!("became follower at term {}", successor.raft_term + 1));
+    let successor = cluster.servers[0].client();
+    let successor_id = successor.status().await.unwrap().header.unwrap().member_id;
+    transfer.leader.client().move_leader(successor_id).await.unwrap();
+
+    let term = successor.status().await.unwrap().raft_term;
+    transfer.learner.wait_log(&format!("became follower at term {term}"));
     transfer.relay.set_rule(|_| Verdict::Forward);
 
     transfer.leader.wait_log("failed to send database snapshot");

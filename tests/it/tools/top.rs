@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use norn_tests::authority::TestCa;
@@ -194,10 +194,14 @@ async fn members_that_are_down_or_stopped_do_not_delay_the_samples() {
     cluster.leader().await;
     cluster.servers[1].kill();
     cluster.servers[2].signal(Signal::STOP);
-    let began = Instant::now();
-    let output = top(&cluster.servers[0].client_url(), &["--cluster", "--count=4", "-w=json"]);
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
-    assert_eq!(output.stdout.lines().count(), 4, "{}", output.stderr);
+
+    // With a second of waiting in each sample, the command would outlast its limit.
+    let mut command = Command::new(nornctl_path());
+    command.args(["top", "--endpoints", &cluster.servers[0].client_url()]);
+    command.args(["--cluster", "--count=100", "--interval=1ms", "-w=json"]);
+    let output = run(&mut command, TIMEOUT);
+
+    assert_eq!(output.stdout.lines().count(), 100, "{}", output.stderr);
     for cause in ["refused", "no response after"] {
         assert!(output.stderr.contains(cause), "{}", output.stderr);
     }
