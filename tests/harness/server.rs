@@ -18,8 +18,9 @@ use crate::command::server_path;
 use crate::poll;
 use crate::port::Port;
 
-/// How long to wait for the log line that reports readiness.
-pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for a log line, such as the one that reports readiness. Only a test that fails
+/// waits this long, so it is generous: on a busy machine, a join has taken more than 30 s.
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Settings for the start of a server.
 #[derive(Debug, Clone)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use norn_tests::poll;
 
 /// Timeout for anything that the members do by themselves, on a busy machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Calls `check` until it returns `Some`. Returns `None` after [`TIMEOUT`].

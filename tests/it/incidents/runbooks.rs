@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use super::operator::{self, commands};
 use super::poll::{until, within};
 use super::remedies;
-use super::site::{Mode, Site};
+use super::site::{Mode, Site, diagnose_commands};
 use crate::support::disk_faults::{hang_disk, has_strace, inject};
 
 const PAGE: &str = "operating/runbooks.md";
@@ -148,9 +148,10 @@ fn follow_runbooks_of(mode: Mode) {
 /// Waits until `diagnose` reports a problem, and checks that it names this runbook.
 #[track_caller]
 fn wait_for_finding(site: &Site, code: &str, runbook: &Runbook) -> serde_json::Value {
+    let mut command = diagnose_commands();
     let mut last_report = String::new();
     let finding = within(|| {
-        last_report = site.run("nornctl diagnose -w json --command-timeout=2s").stdout;
+        last_report = site.run(&format!("{} -w json", command())).stdout;
         let report: serde_json::Value = serde_json::from_str(&last_report).ok()?;
 
         report["findings"].as_array()?.iter().find(|finding| finding["code"] == code).cloned()

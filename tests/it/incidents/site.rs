@@ -157,7 +157,8 @@ impl Site {
     /// Repeats `diagnose` at one host until its report contains `text`, and returns that report.
     #[track_caller]
     pub(crate) fn wait_for_diagnosis(&self, host: usize, text: &str) -> String {
-        let diagnose = || self.run_at(host, "nornctl diagnose --command-timeout=2s").stdout;
+        let mut command = diagnose_commands();
+        let mut diagnose = || self.run_at(host, &command()).stdout;
         let found = within(|| Some(diagnose()).filter(|report| report.contains(text)));
 
         found.unwrap_or_else(|| panic!("no {text:?} in: {}", diagnose()))
@@ -266,5 +267,16 @@ impl Site {
         let members = self.run_until_accepted("nornctl member list");
         let voters = members.lines().filter(|line| line.ends_with(", false"));
         assert_eq!(voters.count(), hosts.len(), "{members}");
+    }
+}
+
+/// Makes the commands of a repeated `diagnose`. The first gives up soon on a member that hangs.
+/// Each further one waits longer, because a member on a busy machine may only be slow.
+pub(crate) fn diagnose_commands() -> impl FnMut() -> String {
+    let mut seconds = 1;
+
+    move || {
+        seconds += 1;
+        format!("nornctl diagnose --command-timeout={seconds}s")
     }
 }
