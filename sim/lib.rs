@@ -4,7 +4,7 @@
 //! ```text
 //!   seed ──> options ──> faults, clients, watchers ──> world ──> history, log, hashes ──> checks
 //!                                                        │
-//!              members: Host<Node, SimDisk>, own clocks ─┴─ network: delay, loss, cuts
+//!              members: Host<Node>, own clocks ─┴─ network: delay, loss, cuts
 //! ```
 //!
 //! Except in the profile `ruin`, no fault exceeds what a cluster must survive: a crash keeps all

@@ -107,7 +107,7 @@ impl ServedState {
 /// Whether the member opens the database. Works on a copy of its disk.
 fn can_open(world: &TestCluster, id: u64, file_bytes: usize) -> bool {
     let mut disk = world.disks[&id].snapshot_image();
-    let reader = disk.clone();
+    let reader = disk.reader();
     let config = world.configs[&id].clone();
     let opened = memory::with_limit(file_bytes, MEMORY_FACTOR, FIXED_MEMORY_BYTES, || {
         Node::open(&mut disk, reader, config, world.now).map(|node| node.id())

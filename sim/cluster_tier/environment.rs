@@ -11,7 +11,6 @@ use norn_harness::record::EventKind;
 use norn_harness::rng::Rng;
 use norn_node::{Config, Node, NodeInput, NodeOutput};
 use norn_raft::{Message, MessageKind};
-use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{Environment, Host};
 use norn_storage::Completion;
 
@@ -203,7 +202,7 @@ impl Environment for SeededEnvironment {
         }
     }
 
-    fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
+    fn on_turn(&mut self, host: Host, node: &Node) {
         observe_turn(&self.state, host, node);
         self.state.end_turn();
     }
@@ -331,7 +330,7 @@ impl Environment for SeededEnvironment {
 }
 
 /// Records and checks the state of a member after a turn.
-fn observe_turn(state: &State, host: Host, node: &Node<Reader>) {
+fn observe_turn(state: &State, host: Host, node: &Node) {
     check_restored_data(state, host, node);
     if state.is_over.get() {
         return;
@@ -355,7 +354,7 @@ fn observe_turn(state: &State, host: Host, node: &Node<Reader>) {
 }
 
 /// Checks the data of a member in its first turn after a restore.
-fn check_restored_data(state: &State, host: Host, node: &Node<Reader>) {
+fn check_restored_data(state: &State, host: Host, node: &Node) {
     let mut members = state.members.borrow_mut();
     let restored_index = members.get_mut(host).and_then(|member| member.restored_index.take());
     drop(members);
@@ -368,7 +367,7 @@ fn check_restored_data(state: &State, host: Host, node: &Node<Reader>) {
 }
 
 /// Copies what the drivers need to know about a member out of its node.
-fn record_member_status(state: &State, host: Host, node: &Node<Reader>) {
+fn record_member_status(state: &State, host: Host, node: &Node) {
     let member = &mut state.members.borrow_mut()[host];
     if member.place.is_none_or(|(applied, ..)| applied != node.applied()) {
         member.report = MemberReport::of(node);
@@ -387,7 +386,7 @@ fn record_member_status(state: &State, host: Host, node: &Node<Reader>) {
 }
 
 /// Queues the faults that follow a turn: the pause of a slow turn, and the steps of rules.
-fn trigger_faults(state: &State, host: Host, node: &Node<Reader>) {
+fn trigger_faults(state: &State, host: Host, node: &Node) {
     let member = &state.members.borrow()[host];
     if let Some((for_us, until_us)) = member.slow_turns
         && State::now_us() < until_us
@@ -406,7 +405,7 @@ fn trigger_faults(state: &State, host: Host, node: &Node<Reader>) {
 }
 
 /// Checks the invariants on a member's state after its turn.
-fn check_node(state: &State, host: Host, node: &Node<Reader>) -> CheckResult {
+fn check_node(state: &State, host: Host, node: &Node) -> CheckResult {
     let mut raft = state.raft.borrow_mut();
     raft.set_host(node.id(), host);
     let result = raft.observe(node).and_then(|()| state.monitors.borrow_mut().check(host, node));
@@ -416,7 +415,7 @@ fn check_node(state: &State, host: Host, node: &Node<Reader>) -> CheckResult {
 }
 
 /// Updates the known membership after a member's turn.
-fn observe_membership(state: &State, node: &Node<Reader>) {
+fn observe_membership(state: &State, node: &Node) {
     let mut known = state.membership.borrow_mut();
     if node.applied() <= known.applied {
         return;

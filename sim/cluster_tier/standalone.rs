@@ -12,7 +12,6 @@ use norn_harness::rng::Rng;
 use norn_knobs::conditions;
 use norn_node::{Config, Node, NodeInput};
 use norn_raft::Message;
-use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::net::address;
 use norn_server::platform::runtime::simulated::{self as world, Environment, Host};
 use tokio::sync::Notify;
@@ -143,7 +142,7 @@ impl Environment for SeededEnvironment {
         config
     }
 
-    fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
+    fn on_turn(&mut self, host: Host, node: &Node) {
         let id = node.id();
         let raft = node.raft();
         let standing = MemberStatus { id, term: raft.term().0, leader: raft.leader().0 };

@@ -6,7 +6,6 @@ use std::time::Duration;
 use norn_harness::small_runs::Steps;
 use norn_node::{Config, Node, NodeInput, NodeOutput};
 use norn_raft::Message;
-use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Environment, Host};
 use norn_storage::Completion;
 
@@ -58,7 +57,7 @@ impl<E: Environment> Environment for Traced<E> {
         self.inner.on_inputs(host, inputs);
     }
 
-    fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
+    fn on_turn(&mut self, host: Host, node: &Node) {
         self.hosts.insert(node.id(), host);
         self.steps.end_turn(host, || status_of(node));
 

@@ -78,7 +78,7 @@ fn restart(store: &mut Workload) {
 }
 
 /// A copy of the store after a checkpoint, with an empty cache. Damage does not reach the original.
-fn cold_copy(store: &mut Workload) -> (MemDisk, RevisionLog<MemDisk>) {
+fn cold_copy(store: &mut Workload) -> (MemDisk, RevisionLog) {
     let acknowledges_late = std::mem::take(&mut store.acknowledges_late);
     store.checkpoint().expect("the disk is intact");
     store.acknowledges_late = acknowledges_late;
@@ -108,7 +108,7 @@ fn scan_pinned(store: &mut Workload) {
 /// The segment and the offset of a revision's record, found by the revision in its header.
 fn locate(
     disk: &MemDisk,
-    log: &RevisionLog<MemDisk>,
+    log: &RevisionLog,
     main: i64,
     sub: i64,
     value: &[u8],
@@ -218,11 +218,7 @@ fn damage_file(store: &mut Workload) {
 }
 
 /// Replaces a file as a node does after a scrub.
-fn rewrite(
-    disk: &mut MemDisk,
-    log: &mut RevisionLog<MemDisk>,
-    file: &FileName,
-) -> Result<(), RevLogError> {
+fn rewrite(disk: &mut MemDisk, log: &mut RevisionLog, file: &FileName) -> Result<(), RevLogError> {
     let mut ops = Vec::new();
     log.rewrite(file, &mut ops);
     let ticket = log.checkpoint(&mut ops).expect("nothing is in flight");

@@ -10,7 +10,7 @@ use norn_harness::failure::{CheckResult, Failure};
 use norn_harness::panics;
 use norn_harness::rng::Rng;
 use norn_node::{Config, Node, Start, Time};
-use norn_storage::MemDisk;
+use norn_storage::{DiskReader, MemDisk};
 use norn_utl::bbolt::Database;
 use norn_utl::data_dir::offline_member::EntryScope;
 use norn_utl::data_dir::source::SourceDatabase;
@@ -196,7 +196,7 @@ impl Copy<'_> {
         let failure = |what: String| Failure::new(IMPORT, format!("{what}\nafter: {damage}"));
 
         let mut disk = LayeredDisk::plain(paths);
-        let reader = disk.reader();
+        let reader = DiskReader::new(disk.reader());
         let start = Start::New { members, token: name.to_owned() };
         let config = Config { start, ..Config::new(name, url) };
 

@@ -21,7 +21,7 @@ const STEP_MS: u64 = 10;
 const KEY: &[u8] = b"after the rescue";
 
 struct Survivor {
-    host: Host<SimDisk, SimDisk>,
+    host: Host<SimDisk>,
     disk: SimDisk,
     /// Index of the member, for messages.
     index: usize,
@@ -158,7 +158,7 @@ impl Survivor {
         config.quota_bytes = 0;
         config.auto_compaction = norn_node::AutoCompaction::Off;
 
-        let reader = disk.clone();
+        let reader = disk.reader();
         let now = norn_node::Time::from_ms(now_ms);
         let node = catch_panic(machine, || Node::open(&mut disk, reader, config, now))?;
         let node = node.map_err(|error| violation(machine, &error.to_string()))?;
@@ -171,7 +171,7 @@ impl Survivor {
         &mut self,
         for_what: &str,
         mut inputs: Vec<NodeInput>,
-        check: impl Fn(&Node<SimDisk>, TurnOutputs) -> Option<T>,
+        check: impl Fn(&Node, TurnOutputs) -> Option<T>,
     ) -> Result<T, Failure> {
         let until = self.now_ms + STEP_TIMEOUT_MS;
         while self.now_ms < until {

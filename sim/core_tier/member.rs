@@ -32,7 +32,7 @@ pub(crate) struct Member {
     pub version: (u64, u64),
     pub disk: SimDisk,
     pub clock: Clock,
-    pub host: Option<Host<SimDisk, SimDisk>>,
+    pub host: Option<Host<SimDisk>>,
     /// Applied index before the current or last turn.
     pub(crate) applied_before: u64,
     /// Number that grows with every start and every end of the process.
@@ -94,7 +94,7 @@ impl TurnOutputs {
     }
 
     /// Reads each large response at once, for a run that does not pace its clients.
-    pub(crate) fn read_ranges(&mut self, node: &norn_node::Node<impl norn_node::Reader>) {
+    pub(crate) fn read_ranges(&mut self, node: &norn_node::Node) {
         for (call_id, mut range) in std::mem::take(&mut self.ranges) {
             let mut response = Vec::new();
             let result = loop {

@@ -16,6 +16,7 @@ use norn_node::{
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::Message;
+use norn_storage::DiskReader;
 use norn_utl::bbolt::Database;
 use norn_utl::data_dir::offline_member::EntryScope;
 use norn_utl::data_dir::source::SourceDatabase;
@@ -41,7 +42,7 @@ const REVISION_BUMP: i64 = 1_000_000;
 
 /// A cluster of members on real files, with a network that loses nothing.
 struct RestoredCluster {
-    hosts: BTreeMap<u64, Host<LayeredDisk, LayeredReader>>,
+    hosts: BTreeMap<u64, Host<LayeredDisk>>,
     in_flight: Vec<Message>,
     replies: BTreeMap<CallId, Result<Bytes, Error>>,
     now_ms: u64,
@@ -92,7 +93,7 @@ impl RestoredCluster {
             let token = "new".to_owned();
             let config =
                 Config { start: Start::New { members, token }, ..Config::new(name, &url(name)) };
-            let reader = disk.reader();
+            let reader = DiskReader::new(disk.reader());
             let node = Node::open(&mut disk, reader, config, Time::from_ms(1));
             let node = node.map_err(|error| violation(format!("{name}: {error}")))?;
 
@@ -280,7 +281,7 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
 
     // A start on the lost disk shows how far its log reaches, and how much of it is committed.
     let mut disk = SimDisk::wrapping(disk);
-    let reader = disk.clone();
+    let reader = disk.reader();
     let node = Node::open(&mut disk, reader, config, Time::default());
     let node = node.map_err(violation)?;
     let commit = node.raft().committed();

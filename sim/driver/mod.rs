@@ -17,7 +17,7 @@ pub(crate) mod watcher;
 
 use norn_harness::disruption::Disruption;
 use norn_harness::record::EventKind;
-use norn_node::{Error, Node, Reader};
+use norn_node::{Error, Node};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::ProgressState;
 use norn_storage::MemDisk;
@@ -55,7 +55,7 @@ pub(crate) struct MemberStatus {
 }
 
 impl MemberStatus {
-    pub(crate) fn of<R: Reader>(node: &Node<R>) -> MemberStatus {
+    pub(crate) fn of(node: &Node) -> MemberStatus {
         let raft = node.raft();
         let is_sending_snapshot = raft.is_leader()
             && raft.progress().any(|(_, progress)| progress.state == ProgressState::Snapshot);

@@ -5,7 +5,7 @@
 use norn_harness::fault::FaultKind;
 use norn_harness::record::EventKind;
 use norn_harness::rng::Rng;
-use norn_node::{Node, Reader};
+use norn_node::Node;
 use norn_proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
@@ -53,7 +53,7 @@ pub(crate) struct MemberReport {
 }
 
 impl MemberReport {
-    pub(crate) fn of<R: Reader>(node: &Node<R>) -> MemberReport {
+    pub(crate) fn of(node: &Node) -> MemberReport {
         MemberReport {
             revision: node.store().current(),
             alarms: node.alarms().collect(),

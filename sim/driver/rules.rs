@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use norn_harness::rng::mix;
-use norn_node::{Node, Reader};
+use norn_node::Node;
 use norn_proto::etcdserverpb as pb;
 
 use super::{Cluster, operator, triggers};
@@ -52,12 +52,12 @@ impl ArmedRules {
     }
 
     /// Returns the steps of the rules that a member fires. Call it after every turn.
-    pub(crate) fn observe<R: Reader>(
+    pub(crate) fn observe(
         &mut self,
         now_us: u64,
         machine: usize,
         incarnation: u64,
-        node: &Node<R>,
+        node: &Node,
     ) -> Vec<DueStep> {
         let mut due = Vec::new();
 

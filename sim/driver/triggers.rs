@@ -1,13 +1,13 @@
 //! Detects the triggers of rules in a member's state.
 
-use norn_node::{Node, Reader};
+use norn_node::Node;
 use norn_raft::Role;
 use norn_storage::DiskOp;
 
 use crate::run_plan::rules::Trigger;
 
 /// A number that summarizes what the trigger watches. It fires when that changes to anything but 0.
-pub(super) fn level<R: Reader>(trigger: Trigger, node: &Node<R>) -> u64 {
+pub(super) fn level(trigger: Trigger, node: &Node) -> u64 {
     let raft = node.raft();
     let term_if = |holds: bool| if holds { raft.term().0 + 1 } else { 0 };
     match trigger {

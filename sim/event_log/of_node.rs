@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use norn_harness::record::{NodeStatus, describe_message};
 use norn_harness::trace::Trace;
-use norn_node::{CallId, Error, Node, NodeInput, Reader};
+use norn_node::{CallId, Error, Node, NodeInput};
 use norn_raft::Message;
 
-pub(crate) fn status_of<R: Reader>(node: &Node<R>) -> NodeStatus {
+pub(crate) fn status_of(node: &Node) -> NodeStatus {
     NodeStatus {
         applied: node.applied(),
         revision: node.store().current(),

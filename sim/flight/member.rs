@@ -18,7 +18,7 @@ use norn_node::{
     ReaderGuards, Start, StreamId, WatchAssembler, WatchPart,
 };
 use norn_raft::Message;
-use norn_storage::{Disk as _, DiskError, DiskOp, DiskRead as _, FileName};
+use norn_storage::{Disk as _, DiskError, DiskOp, DiskRead as _, DiskReader, FileName};
 use tempfile::TempDir;
 
 use super::disk::RecordedDisk;
@@ -120,7 +120,7 @@ struct Cursor {
 }
 
 struct RunningNode {
-    host: Host<RecordedDisk, LayeredReader>,
+    host: Host<RecordedDisk>,
     reader: LayeredReader,
     /// Number of snapshots received so far in this part of the recording.
     received: usize,
@@ -197,7 +197,7 @@ impl RecordedMember {
         })
     }
 
-    pub(crate) fn node(&self) -> Option<&Node<LayeredReader>> {
+    pub(crate) fn node(&self) -> Option<&Node> {
         self.running.as_ref().map(|running| running.host.node())
     }
 
@@ -350,7 +350,7 @@ impl RecordedMember {
         let reader = disk.reader();
 
         let begin = life.begin.clone();
-        let node_reader = reader.clone();
+        let node_reader = DiskReader::new(reader.clone());
         self.outputs =
             TurnOutputs { witness: TurnObserver::resume_from(begin.sum), ..TurnOutputs::default() };
 

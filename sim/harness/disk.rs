@@ -3,7 +3,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use norn_storage::{BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, MemDisk};
+use norn_storage::{
+    BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskReader, MemDisk,
+};
 
 /// Ids from here on belong to the simulator's batches.
 const SIM_BATCH_ID_BASE: u64 = 1 << 60;
@@ -23,6 +25,10 @@ impl SimDisk {
 
     pub fn wrapping(inner: MemDisk) -> SimDisk {
         SimDisk { inner, ignores_sync: false, sim_batches: Arc::default() }
+    }
+
+    pub fn reader(&self) -> DiskReader {
+        self.inner.reader()
     }
 
     /// Submits a batch of the simulator, which the member does not see.

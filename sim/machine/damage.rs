@@ -128,7 +128,7 @@ pub(crate) fn check_start_without_wal(disk: &MemDisk, config: &Config) -> CheckR
     }
 
     let config = Config { wal_dir: FileName::new("elsewhere"), ..config.clone() };
-    let reader = copy.clone();
+    let reader = copy.reader();
     let before = copy.ops();
     let is_refused = Node::open(&mut copy, reader, config, Time::from_ms(1)).is_err();
     if is_refused && copy.ops() == before {

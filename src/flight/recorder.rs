@@ -14,7 +14,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use norn_files::entries;
-use norn_node::{Config, HostEvent, Node, NodeInput, Reader, Time};
+use norn_node::{Config, HostEvent, Node, NodeInput, Time};
 use norn_words::Image;
 
 use crate::capture::{DeferredCopies, MemberDirs, create_private_dir};
@@ -277,7 +277,7 @@ impl Recorder {
     ///
     /// # Errors
     /// There is no space left, or the disk fails.
-    pub fn finish_turn<R: Reader>(&mut self, node: &Node<R>) -> Result<(), RecordError> {
+    pub fn finish_turn(&mut self, node: &Node) -> Result<(), RecordError> {
         let outcome = self.observer.end_turn(node);
         if let Some(redactor) = &self.redactor {
             for message in &mut outcome.sent {
@@ -335,7 +335,7 @@ impl Recorder {
     }
 
     /// Begins a new part, between two turns. It can be replayed without the parts before it.
-    fn begin_part<R: Reader>(&mut self, node: &Node<R>) -> io::Result<()> {
+    fn begin_part(&mut self, node: &Node) -> io::Result<()> {
         self.part += 1;
         self.part_bytes = 0;
         self.received = 0;
@@ -353,7 +353,7 @@ impl Recorder {
         Ok(())
     }
 
-    fn capture_image<R: Reader>(&mut self, node: &Node<R>, dir: PathBuf) -> io::Result<()> {
+    fn capture_image(&mut self, node: &Node, dir: PathBuf) -> io::Result<()> {
         let unfinished = create_private(&dir.join(UNFINISHED_IMAGE_FILE))?;
         let files = self.directory()?.capture_running(&dir)?;
         let image = node.image();

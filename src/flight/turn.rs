@@ -1,8 +1,6 @@
 //! One turn of a node: its time, its inputs, and their outcome.
 
-use norn_node::{
-    CallId, ExportPart, HostEvent, LargeRange, Node, NodeInput, NodeOutput, Reader, Time,
-};
+use norn_node::{CallId, ExportPart, HostEvent, LargeRange, Node, NodeInput, NodeOutput, Time};
 use norn_raft::Message;
 use norn_storage::{Completion, DiskOp};
 use serde::{Deserialize, Serialize};
@@ -54,7 +52,7 @@ impl RecordedTurn {
 }
 
 impl NodeStatus {
-    pub(crate) fn from_node<R: Reader>(node: &Node<R>) -> NodeStatus {
+    pub(crate) fn from_node(node: &Node) -> NodeStatus {
         let raft = node.raft();
         NodeStatus {
             role: raft.role() as u8,
@@ -121,7 +119,7 @@ impl TurnObserver {
     }
 
     /// Records the node's state after the turn and returns the outcome.
-    pub fn end_turn<R: Reader>(&mut self, node: &Node<R>) -> &mut TurnOutcome {
+    pub fn end_turn(&mut self, node: &Node) -> &mut TurnOutcome {
         self.polls = 0;
         self.outcome.ranges_over.extend(node.finished_ranges());
         self.outcome.standing = NodeStatus::from_node(node);

@@ -5,6 +5,7 @@ use norn_mvcc::{Change, DeleteRequest, ResponseReads};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::revlog::Table;
 
+use crate::Error;
 use crate::auth::{Access, Caller};
 use crate::backend::BackendError;
 use crate::calls::Proposals;
@@ -16,7 +17,6 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::counters::OpCounts;
 use crate::watch::watchers::Watchers;
-use crate::{Error, Reader};
 
 /// The response to a write.
 pub(crate) enum Response {
@@ -37,8 +37,8 @@ impl Response {
 
 /// Serves a range request that went through the log. Only the member whose client waits for it does
 /// this.
-pub(crate) fn range<R: Reader>(
-    state: &mut State<R>,
+pub(crate) fn range(
+    state: &mut State,
     caller: &Caller,
     message: &pb::RangeRequest,
 ) -> Result<Bytes, Error> {
@@ -50,9 +50,9 @@ pub(crate) fn range<R: Reader>(
 }
 
 /// Applies a put. `reads` decides whether and when the previous value is read.
-pub(crate) fn put<R: Reader>(
+pub(crate) fn put(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     watchers: &mut Watchers,
     proposals: &mut Proposals,
     caller: &Caller,
@@ -79,9 +79,9 @@ pub(crate) fn put<R: Reader>(
 }
 
 /// Applies a range deletion. `reads` decides whether and when the previous values are read.
-pub(crate) fn delete<R: Reader>(
+pub(crate) fn delete(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     watchers: &mut Watchers,
     caller: &Caller,
     request: &DeleteRequest,
@@ -108,9 +108,9 @@ pub(crate) fn delete<R: Reader>(
 
 /// Applies a transaction. `reads` decides whether and when the key-value pairs of its response are
 /// read.
-pub(crate) fn txn<R: Reader>(
+pub(crate) fn txn(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     watchers: &mut Watchers,
     proposals: &mut Proposals,
     caller: &Caller,
@@ -139,8 +139,8 @@ pub(crate) fn txn<R: Reader>(
 }
 
 /// Makes revisions below this one unreadable. They are removed later, incrementally.
-pub(crate) fn compaction<R: Reader>(
-    state: &mut State<R>,
+pub(crate) fn compaction(
+    state: &mut State,
     watchers: &mut Watchers,
     revision: i64,
 ) -> Result<Bytes, Error> {
@@ -157,8 +157,8 @@ pub(crate) fn compaction<R: Reader>(
 }
 
 /// Updates the revision log, the leases and the watchers after a transaction.
-pub(crate) fn record_changes<R: Reader>(
-    state: &mut State<R>,
+pub(crate) fn record_changes(
+    state: &mut State,
     watchers: &mut Watchers,
     changes: &[Change],
 ) -> Result<(), Error> {

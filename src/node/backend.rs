@@ -8,23 +8,22 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_mvcc::{Change, Revision, Values};
-use norn_storage::DiskOp;
 use norn_storage::revlog::{
     AppendId, Batch, ReadOutcome, RevLogError, RevisionLog, RevisionRecord, Table, TableRecord,
 };
+use norn_storage::{DiskOp, DiskReader};
 
 use norn_words::{DecodeError, Image, decode};
 
 pub(crate) use self::limited::{LimitedError, LimitedValues, ReadLimits, Unread};
 pub(crate) use self::view::ReadView;
-use crate::Reader;
 
 /// Capacity that is kept between turns: enough for a busy one, but not for a large delete.
 const RETAINED_REVISIONS_MAX: usize = 16 << 10;
 
-pub(crate) struct Backend<R> {
-    pub(crate) log: RevisionLog<R>,
-    reader: R,
+pub(crate) struct Backend {
+    pub(crate) log: RevisionLog,
+    reader: DiskReader,
     /// Revisions applied in this turn and not yet appended. They are readable.
     revisions: Vec<RevisionRecord>,
     tables: Vec<TableRecord>,
@@ -60,12 +59,12 @@ impl std::error::Error for BackendError {
     }
 }
 
-impl<R: Reader> Backend<R> {
-    pub(crate) fn new(log: RevisionLog<R>, reader: R) -> Backend<R> {
+impl Backend {
+    pub(crate) fn new(log: RevisionLog, reader: DiskReader) -> Backend {
         Backend { log, reader, revisions: Vec::new(), tables: Vec::new(), bytes: 0 }
     }
 
-    pub(crate) fn reader(&self) -> &R {
+    pub(crate) fn reader(&self) -> &DiskReader {
         &self.reader
     }
 
@@ -142,7 +141,7 @@ impl<R: Reader> Backend<R> {
     }
 }
 
-impl<R: Reader> Values for Backend<R> {
+impl Values for Backend {
     type Error = BackendError;
 
     fn read(&self, revision: Revision) -> Result<Bytes, BackendError> {
@@ -232,7 +231,7 @@ impl<R: Reader> Values for Backend<R> {
     }
 }
 
-impl<R: Reader> Backend<R> {
+impl Backend {
     /// Adds the backend's state to `image`, from which `resume` restores it.
     pub(crate) fn image(&self, image: &mut Image) {
         let Backend { log, reader: _, revisions, tables, bytes } = self;
@@ -242,7 +241,7 @@ impl<R: Reader> Backend<R> {
         image.push(bytes);
     }
 
-    pub(crate) fn resume(reader: R, from: &mut Bytes) -> Result<Backend<R>, DecodeError> {
+    pub(crate) fn resume(reader: DiskReader, from: &mut Bytes) -> Result<Backend, DecodeError> {
         let log = RevisionLog::resume(reader.clone(), from)?;
         let (revisions, tables, bytes) = decode(from)?;
         Ok(Backend { log, reader, revisions, tables, bytes })

@@ -11,6 +11,7 @@ pub(crate) mod reclaim;
 use norn_raft::{Index, RawNode};
 use norn_storage::revlog::RevisionLog;
 
+use crate::Time;
 use crate::background::auto_compaction::AutoCompactor;
 use crate::background::checkpoints::Checkpoints;
 use crate::background::collector::GarbageCollector;
@@ -31,7 +32,6 @@ use crate::snapshot::received::ReceivedDatabases;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::watch::watchers::Watchers;
-use crate::{Reader, Time};
 
 pub(crate) struct BackgroundTasks {
     pub(crate) checkpoints: Checkpoints,
@@ -46,10 +46,10 @@ pub(crate) struct BackgroundTasks {
 impl BackgroundTasks {
     /// Creates the tasks, all idle. `log` is the revision log as found at startup. `images`
     /// describes where its index came from.
-    pub(crate) fn new<R: Reader>(
+    pub(crate) fn new(
         config: &Config,
         now: Time,
-        log: &RevisionLog<R>,
+        log: &RevisionLog,
         images: IndexImages,
     ) -> BackgroundTasks {
         BackgroundTasks {
@@ -65,7 +65,7 @@ impl BackgroundTasks {
 
     /// Resets the tasks for `log`, the revision log of a received snapshot. `scanned` is the number
     /// of bytes read to build the state.
-    pub(crate) fn on_state_replaced<R: Reader>(&mut self, log: &RevisionLog<R>, scanned: u64) {
+    pub(crate) fn on_state_replaced(&mut self, log: &RevisionLog, scanned: u64) {
         assert!(!self.checkpoints.is_writing, "a checkpoint of the old state is in flight");
         assert!(!self.collector.is_writing, "a step of the old state's collector is in flight");
 
@@ -87,11 +87,11 @@ impl BackgroundTasks {
     /// Runs a turn's background work: purging, spare segments, checkpoints, garbage collection, and
     /// trimming the in-memory log.
     #[allow(clippy::too_many_arguments)]
-    pub(crate) fn step<R: Reader>(
+    pub(crate) fn step(
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
-        state: &mut State<R>,
+        state: &mut State,
         catch_up: &WalCatchUp,
         disk: &mut DiskMonitor,
         exports: &Exports,
@@ -150,7 +150,7 @@ impl BackgroundTasks {
 
     /// Takes a checkpoint if one is due. First the revision log's `.live` files are written
     /// incrementally, then an index image if that is due too.
-    fn step_checkpoint<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &mut State<R>) {
+    fn step_checkpoint(&mut self, turn: &Turn, log: &mut Log, state: &mut State) {
         let BackgroundTasks { checkpoints, images, .. } = self;
         if checkpoints.is_writing {
             return;
@@ -199,12 +199,7 @@ impl BackgroundTasks {
         }
     }
 
-    fn take_checkpoint<R: Reader>(
-        &mut self,
-        turn: &Turn,
-        work: &mut WriteQueues,
-        state: &mut State<R>,
-    ) {
+    fn take_checkpoint(&mut self, turn: &Turn, work: &mut WriteQueues, state: &mut State) {
         assert!(!self.images.is_busy(), "a checkpoint without the image that was begun for it");
         if self.checkpoints.take(turn, work, state) {
             self.reclaim.checkpoint_taken();
@@ -213,11 +208,11 @@ impl BackgroundTasks {
 
     /// Runs a step of the garbage collector if one is due. Returns whether a round of space
     /// reclamation has ended that reclaimed all the space that it could.
-    fn collect_garbage<R: Reader>(
+    fn collect_garbage(
         &mut self,
         turn: &mut Turn,
         work: &mut WriteQueues,
-        state: &mut State<R>,
+        state: &mut State,
         exports: &Exports,
     ) -> bool {
         let is_exclusive = self.are_other_tasks_idle(state, exports);
@@ -228,7 +223,7 @@ impl BackgroundTasks {
     }
 
     /// Whether no other task is running that reads history or relies on the set of dead records.
-    fn are_other_tasks_idle<R: Reader>(&self, state: &State<R>, exports: &Exports) -> bool {
+    fn are_other_tasks_idle(&self, state: &State, exports: &Exports) -> bool {
         !exports.is_busy()
             && !self.images.is_busy()
             && !self.checkpoints.is_saving
@@ -236,16 +231,11 @@ impl BackgroundTasks {
     }
 
     /// Whether there is work to free space, which an export would hold back.
-    pub(crate) fn is_reclaiming<R: Reader>(&self, state: &State<R>) -> bool {
+    pub(crate) fn is_reclaiming(&self, state: &State) -> bool {
         state.store.is_compacting() || self.collector.has_more
     }
 
-    pub(crate) fn disk_space<R: Reader>(
-        &self,
-        turn: &Turn,
-        state: &State<R>,
-        disk: &DiskMonitor,
-    ) -> DiskSpace {
+    pub(crate) fn disk_space(&self, turn: &Turn, state: &State, disk: &DiskMonitor) -> DiskSpace {
         DiskSpace {
             is_reclaiming: self.is_reclaiming(state),
             is_needed: is_space_short(turn, state, disk) || self.reclaim.is_disk_tight(turn, state),
@@ -255,11 +245,11 @@ impl BackgroundTasks {
     }
 
     /// When the garbage collector may run next. `None` if it has nothing to do or is blocked.
-    pub(crate) fn collector_due<R: Reader>(
+    pub(crate) fn collector_due(
         &self,
         turn: &Turn,
         work: &WriteQueues,
-        state: &State<R>,
+        state: &State,
         exports: &Exports,
     ) -> Option<Time> {
         if !work.can_run_background_tasks(turn) {
@@ -270,10 +260,10 @@ impl BackgroundTasks {
 
     /// Limits how long a compaction waits for readers. Neither an operator nor the space that the
     /// member needs waits for a slow client.
-    pub(crate) fn limit_wait_for_readers<R: Reader>(
+    pub(crate) fn limit_wait_for_readers(
         &mut self,
         turn: &mut Turn,
-        state: &State<R>,
+        state: &State,
         disk: &DiskMonitor,
         large_reads: &mut LargeReads,
         watchers: &Watchers,
@@ -306,10 +296,10 @@ impl BackgroundTasks {
     /// Hashes, large ranges and index images read history, so the revisions that they still need
     /// must not be removed. A step also waits while a checkpoint writes its `.live` files, because
     /// the step would outdate them.
-    pub(crate) fn next_compaction_step_at<R: Reader>(
+    pub(crate) fn next_compaction_step_at(
         &self,
         turn: &Turn,
-        state: &State<R>,
+        state: &State,
         exports: &Exports,
         hashes: &HashQueue,
         large_reads: &LargeReads,
@@ -334,7 +324,7 @@ impl BackgroundTasks {
         can_run.then(|| self.compaction.due(turn, is_urgent))
     }
 
-    fn may_compaction_yield<R: Reader>(&self, state: &State<R>) -> bool {
+    fn may_compaction_yield(&self, state: &State) -> bool {
         self.compaction.may_yield(state, self.reclaim.is_running())
     }
 
@@ -364,6 +354,6 @@ fn purge_wal(log: &mut Log, kept_segments: usize) {
 }
 
 /// Whether the disk or the quota has no room, even for a request of cost 0.
-fn is_space_short<R: Reader>(turn: &Turn, state: &State<R>, disk: &DiskMonitor) -> bool {
+fn is_space_short(turn: &Turn, state: &State, disk: &DiskMonitor) -> bool {
     state.alarms.has_no_space() || disk.is_low_on_space(turn) || is_quota_used_up(turn, state, 0)
 }

@@ -25,7 +25,7 @@ use norn_raft::{Config as RaftConfig, Index, NodeId, Snapshot, Term, codec};
 use norn_storage::identity::Identity as StoreIdentity;
 use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::{Wal, WalHardState, WalOptions, WalPosition, WalSnapshot};
-use norn_storage::{Disk, DiskError, REMEDY};
+use norn_storage::{Disk, DiskError, DiskReader, REMEDY};
 
 use self::identity::{Identity, OpenWal, create_identity, restart};
 use self::log_on_disk::LogOnDisk;
@@ -62,7 +62,7 @@ use crate::snapshot::validation::DatabaseSummary;
 use crate::state::State;
 use crate::state::terms::Terms;
 use crate::turn::Turn;
-use crate::{Node, Reader, Time};
+use crate::{Node, Time};
 
 impl Config {
     fn wal_options(&self) -> WalOptions {
@@ -96,20 +96,20 @@ pub enum RepairSource {
 }
 
 /// A data directory that was read and found fit to start from. Nothing has been written to it.
-pub struct Inspection<R> {
-    reader: R,
+pub struct Inspection {
+    reader: DiskReader,
     plan: BootPlan,
-    survey: Survey<R>,
+    survey: Survey,
     members: Members,
     missing_state: Option<String>,
 }
 
-impl<R: Reader> Inspection<R> {
+impl Inspection {
     /// Reads a data directory, and decides how a node starts on it. [`Config::start`] is not used.
     ///
     /// # Errors
     /// Startup is refused. The message names the file, the problem and the remedy.
-    pub fn new(reader: R, config: &Config) -> Result<Inspection<R>, BootError> {
+    pub fn new(reader: DiskReader, config: &Config) -> Result<Inspection, BootError> {
         let survey = survey::survey(&reader, config)?;
         let plan = plan::decide(&survey.findings, config.force_new_cluster)
             .map_err(|refusal| refusal::explain(refusal, config))?;
@@ -141,7 +141,7 @@ impl<R: Reader> Inspection<R> {
     /// Whether the WAL has every entry since the member was empty, so that a start can rebuild the
     /// store without a peer. Reads the whole WAL. While the node runs, pass
     /// [`Node::synced_wal`].
-    pub fn can_rebuild_from_wal(reader: &R, config: &Config) -> bool {
+    pub fn can_rebuild_from_wal(reader: &DiskReader, config: &Config) -> bool {
         // `u64::MAX` selects the newest snapshot.
         let log = LogOnDisk::read(reader, config, u64::MAX);
         let state = log.map_err(BootError::from).and_then(|log| log.empty_state(reader, config));
@@ -207,12 +207,7 @@ impl<R: Reader> Inspection<R> {
     ///
     /// # Errors
     /// The state is [missing](Inspection::missing_state), or the disk fails.
-    pub fn open<D: Disk>(
-        self,
-        disk: &mut D,
-        config: Config,
-        now: Time,
-    ) -> Result<Node<R>, BootError> {
+    pub fn open(self, disk: &mut dyn Disk, config: Config, now: Time) -> Result<Node, BootError> {
         if let Some(reason) = self.missing_state {
             return Err(BootError(format!("{reason}; {REMEDY}")));
         }
@@ -246,9 +241,7 @@ impl<R: Reader> Inspection<R> {
 }
 
 /// Creates the store, the WAL and the identity at a member's first start.
-fn bootstrap<D: Disk, R: Reader>(
-    files: &mut BootFiles<D, R>,
-) -> Result<(Store<R>, Identity), BootError> {
+fn bootstrap(files: &mut BootFiles) -> Result<(Store, Identity), BootError> {
     let is_installing = false;
     files.prepare(is_installing)?;
     let db = files.config.etcd_database_file();
@@ -267,11 +260,11 @@ fn bootstrap<D: Disk, R: Reader>(
 
 /// Restarts a member that has a WAL: opens the WAL, opens or rebuilds the store from the source
 /// that `plan` names, and restores raft.
-fn resume<D: Disk, R: Reader>(
-    files: &mut BootFiles<D, R>,
+fn resume(
+    files: &mut BootFiles,
     plan: &BootPlan,
-    survey: Survey<R>,
-) -> Result<(Store<R>, Identity), BootError> {
+    survey: Survey,
+) -> Result<(Store, Identity), BootError> {
     assert!(*plan != BootPlan::Fetch, "a member without a state is resumed");
 
     let reader = files.reader;
@@ -392,8 +385,8 @@ fn recovery_note(source: StateSource, is_before_checkpoint: bool) -> Option<&'st
 }
 
 /// Opens the inspected WAL for writing, and notes a warning if its torn tail was cut off.
-fn open_wal<D: Disk, R: Reader>(
-    files: &mut BootFiles<D, R>,
+fn open_wal(
+    files: &mut BootFiles,
     log: LogOnDisk,
     checkpoint: Option<Checkpoint>,
 ) -> Result<OpenWal, BootError> {
@@ -416,8 +409,8 @@ fn open_wal<D: Disk, R: Reader>(
 /// Records a peer's state in the WAL, like a snapshot from a leader. That state is committed, so
 /// every entry that this member has acknowledged is either in it or can never be committed. Term
 /// and vote are kept, unless the state has a later term, in which this member has not voted.
-fn skip_to<D: Disk, R: Reader>(
-    files: &mut BootFiles<D, R>,
+fn skip_to(
+    files: &mut BootFiles,
     open: &mut OpenWal,
     fetched: &DatabaseSummary,
 ) -> Result<(), BootError> {
@@ -449,29 +442,29 @@ fn skip_to<D: Disk, R: Reader>(
     execute_ops(files.disk, &ops)
 }
 
-impl<R: Reader> Node<R> {
+impl Node {
     /// Opens a node on a disk: [`Inspection::new`], then [`Inspection::open`]. `reader` is a second
     /// handle to the same disk, kept for reads. The error tells the operator what prevents startup,
     /// with file and offset for corrupt data.
-    pub fn open<D: Disk>(
-        disk: &mut D,
-        reader: R,
+    pub fn open(
+        disk: &mut dyn Disk,
+        reader: DiskReader,
         config: Config,
         now: Time,
-    ) -> Result<Node<R>, BootError> {
+    ) -> Result<Node, BootError> {
         Inspection::new(reader, &config)?.open(disk, config, now)
     }
 
     /// Builds the node from its opened files, and logs the warnings in `notes`.
     fn assemble(
         config: Config,
-        store: Store<R>,
-        reader: R,
+        store: Store,
+        reader: DiskReader,
         identity: Identity,
         work: WriteQueues,
         notes: Vec<Note>,
         now: Time,
-    ) -> Node<R> {
+    ) -> Node {
         assert!(config.tick_ms > 0, "invalid tick interval of {} ms", config.tick_ms);
         assert!(config.compact_records > 0, "compact_records must be positive");
 

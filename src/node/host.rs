@@ -7,7 +7,7 @@ use norn_storage::{Completion, Disk, FileName};
 
 use crate::ids::{CallId, StreamId};
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
-use crate::{Error, ExportPart, LargeRange, Node, Reader, Time, WatchOutput, WatchPart};
+use crate::{Error, ExportPart, LargeRange, Node, Time, WatchOutput, WatchPart};
 
 /// Receives a node's output other than disk writes. No method may block.
 pub trait Ports {
@@ -45,22 +45,22 @@ pub enum HostEvent<'a> {
 }
 
 /// Owns a node and its disk, and runs the node's turns.
-pub struct Host<D, R> {
-    node: Node<R>,
+pub struct Host<D> {
+    node: Node,
     disk: D,
 }
 
-impl<D: Disk, R: Reader> Host<D, R> {
-    pub fn new(node: Node<R>, disk: D) -> Host<D, R> {
+impl<D: Disk> Host<D> {
+    pub fn new(node: Node, disk: D) -> Host<D> {
         Host { node, disk }
     }
 
     /// Node and disk, for an owner that calls [`run_turn`] by itself.
-    pub fn into_parts(self) -> (Node<R>, D) {
+    pub fn into_parts(self) -> (Node, D) {
         (self.node, self.disk)
     }
 
-    pub fn node(&self) -> &Node<R> {
+    pub fn node(&self) -> &Node {
         &self.node
     }
 
@@ -83,8 +83,8 @@ impl<D: Disk, R: Reader> Host<D, R> {
 
 /// Runs one turn of a node that is not owned by a [`Host`], for example because other threads read
 /// it. See [`Host::run_turn`].
-pub fn run_turn<D: Disk, R: Reader>(
-    node: &mut Node<R>,
+pub fn run_turn<D: Disk>(
+    node: &mut Node,
     disk: &mut D,
     now: Time,
     inputs: impl IntoIterator<Item = NodeInput>,

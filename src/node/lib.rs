@@ -52,7 +52,7 @@
 //! }
 //!
 //! let mut disk = norn_storage::MemDisk::new();
-//! let reader = disk.clone();
+//! let reader = disk.reader();
 //! let config = Config::new("a", "http://localhost:2380");
 //! let mut now = Time::from_ms(1);
 //! let node = Node::open(&mut disk, reader, config, now)?;
@@ -183,8 +183,3 @@ pub use versions::{
 pub use watch::limits::{RESPONSES_IN_FLIGHT_MAX, WatchLimits};
 pub use watch::part::{WatchAssembler, WatchOutput, WatchPart};
 pub use watch::watchers::Watchers;
-
-/// A read handle of the disk that can be cloned.
-pub trait Reader: norn_storage::DiskRead + Clone {}
-
-impl<T: norn_storage::DiskRead + Clone> Reader for T {}

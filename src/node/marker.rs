@@ -5,7 +5,7 @@ use norn_storage::{Disk, DiskError, DiskOp, FileName};
 
 /// Durably creates a marker file. `text` is for the operator, and is left out on a full disk.
 pub(crate) fn write_marker(
-    disk: &mut impl Disk,
+    disk: &mut dyn Disk,
     file: FileName,
     text: &'static str,
 ) -> Result<(), DiskError> {

@@ -47,13 +47,13 @@ use crate::state::alarms::AlarmCause;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
 use crate::watch::watchers::Watchers;
-use crate::{Error, Reader, Time};
+use crate::{Error, Time};
 
 /// A whole server as one state machine. See the crate documentation for the calling order.
-pub struct Node<R> {
+pub struct Node {
     pub(crate) turn: Turn,
     pub(crate) log: Log,
-    pub(crate) state: State<R>,
+    pub(crate) state: State,
     pub(crate) liveness: PeerLiveness,
     pub(crate) peer_filter: PeerFilter,
     pub(crate) health: Health,
@@ -66,7 +66,7 @@ pub struct Node<R> {
     pub(crate) membership: Membership,
     pub(crate) outbox: Outbox,
     pub(crate) catch_up: WalCatchUp,
-    pub(crate) snapshots: Snapshots<R>,
+    pub(crate) snapshots: Snapshots,
     pub(crate) tasks: BackgroundTasks,
     /// Whether the host holds an output that it has not finished processing.
     pub(crate) has_pending_ready: bool,
@@ -75,14 +75,14 @@ pub struct Node<R> {
 }
 
 /// One bounded step of a background task.
-type Step<R> = fn(&mut Node<R>);
+type Step = fn(&mut Node);
 
 /// Proof that a [`NodeOutput`] was taken. The host returns it after processing the output.
 #[must_use]
 #[derive(Debug)]
 pub struct Ticket(());
 
-impl<R: Reader> Node<R> {
+impl Node {
     /// Handles one input. Time must not go backwards.
     pub fn step_input(&mut self, now: Time, input: NodeInput) {
         assert!(!self.has_pending_ready, "an input while an output is pending: advance first");
@@ -696,7 +696,7 @@ impl<R: Reader> Node<R> {
         self.catch_up.update_retention(&self.turn, &mut self.log, database_bytes);
         self.state.commit(&self.turn, &mut self.log.work);
 
-        let steps: [(&str, Step<R>); 7] = [
+        let steps: [(&str, Step); 7] = [
             ("watch", Self::catch_up_watchers),
             ("hash", |node| node.calls.hashes.step(&mut node.turn, &node.state)),
             ("compaction", Self::compact),

@@ -20,15 +20,15 @@ use crate::snapshot::received::ReceivedDatabases;
 use crate::snapshot::replace::Replacement;
 
 /// Outgoing and incoming snapshots.
-pub(crate) struct Snapshots<R> {
+pub(crate) struct Snapshots {
     pub(crate) exports: Exports,
     pub(crate) received: ReceivedDatabases,
     /// The next state, being built from a received database.
-    pub(crate) replacement: Option<Replacement<R>>,
+    pub(crate) replacement: Option<Replacement>,
 }
 
-impl<R> Snapshots<R> {
-    pub(crate) fn new(received: ReceivedDatabases) -> Snapshots<R> {
+impl Snapshots {
+    pub(crate) fn new(received: ReceivedDatabases) -> Snapshots {
         Snapshots { exports: Exports::default(), received, replacement: None }
     }
 }

@@ -14,7 +14,6 @@ pub(crate) mod terms;
 use norn_mvcc::Store;
 use norn_raft::{ConfState, Index, NodeId, Snapshot, Term};
 
-use crate::Reader;
 use crate::auth::AuthStore;
 use crate::backend::{Backend, ReadView};
 use crate::encoding::wire::Header;
@@ -28,12 +27,12 @@ use crate::state::terms::Terms;
 use crate::turn::Turn;
 
 /// The state of a member, as of the entry `applied`.
-pub(crate) struct State<R> {
+pub(crate) struct State {
     pub(crate) id: NodeId,
     pub(crate) cluster_id: u64,
     pub(crate) log_id: LogId,
     pub(crate) terms: Terms,
-    pub(crate) backend: Backend<R>,
+    pub(crate) backend: Backend,
     pub(crate) store: Store,
     pub(crate) lessor: Lessor,
     pub(crate) members: Members,
@@ -47,15 +46,15 @@ pub(crate) struct State<R> {
     pub(crate) replay_until: Index,
 }
 
-impl<R: Reader> State<R> {
+impl State {
     /// Assembles the state from `backend` and the in-memory data restored from it.
     pub(crate) fn new(
         id: NodeId,
         cluster_id: u64,
-        backend: Backend<R>,
+        backend: Backend,
         restored: RestoredState,
         replay_until: Index,
-    ) -> State<R> {
+    ) -> State {
         State {
             id,
             cluster_id,
@@ -89,7 +88,7 @@ impl<R: Reader> State<R> {
     }
 
     /// The keys at the present revision, for reading.
-    pub(crate) fn view(&self) -> ReadView<'_, R> {
+    pub(crate) fn view(&self) -> ReadView<'_> {
         ReadView { header: self.header(), store: &self.store, values: &self.backend }
     }
 
@@ -137,13 +136,12 @@ impl<R: Reader> State<R> {
 
 #[cfg(test)]
 mod tests {
-    use norn_storage::MemDisk;
 
     use super::*;
 
     #[test]
     fn threads_can_share_a_view() {
         fn assert_send_sync<T: Send + Sync>() {}
-        assert_send_sync::<ReadView<'_, MemDisk>>();
+        assert_send_sync::<ReadView<'_>>();
     }
 }

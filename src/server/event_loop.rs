@@ -84,7 +84,7 @@ pub(crate) enum Phase {
 
 /// A node that is opened, and has not run a turn yet.
 pub(crate) struct OpenedNode {
-    pub(crate) host: Host<Disk, Reader>,
+    pub(crate) host: Host<Disk>,
     /// The disk signals its completions here.
     pub(crate) wake: Arc<Notify>,
     /// The node's time 0.
@@ -193,7 +193,7 @@ impl Core {
         self.event_loop.enqueue(input);
     }
 
-    pub(crate) fn with_node<T>(&self, f: impl FnOnce(&Node<Reader>) -> T) -> T {
+    pub(crate) fn with_node<T>(&self, f: impl FnOnce(&Node) -> T) -> T {
         self.event_loop.node().read(f)
     }
 

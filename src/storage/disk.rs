@@ -327,6 +327,44 @@ macro_rules! reads_through {
     };
 }
 
+/// A shared handle for reads from any disk.
+///
+/// It hides the type of the disk, so that the code which keeps a handle is compiled only once.
+#[derive(Clone)]
+pub struct DiskReader {
+    disk: Arc<dyn DiskRead + Send + Sync>,
+}
+
+impl DiskReader {
+    /// Wraps a disk's own handle for reads.
+    pub fn new(disk: impl DiskRead + Send + Sync + 'static) -> DiskReader {
+        DiskReader { disk: Arc::new(disk) }
+    }
+}
+
+impl DiskRead for DiskReader {
+    fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
+        self.disk.list(dir)
+    }
+
+    fn len(&self, file: &FileName) -> Result<Option<u64>, DiskError> {
+        self.disk.len(file)
+    }
+
+    fn read_at(&self, file: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        self.disk.read_at(file, offset, len)
+    }
+
+    fn try_read_at(
+        &self,
+        file: &FileName,
+        offset: u64,
+        len: usize,
+    ) -> Result<Option<Bytes>, DiskError> {
+        self.disk.try_read_at(file, offset, len)
+    }
+}
+
 /// Writes. [`Disk::execute`] blocks, and is for startup and shutdown; a running node only submits
 /// batches.
 pub trait Disk: DiskRead {

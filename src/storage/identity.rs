@@ -47,7 +47,7 @@ impl Identity {
     }
 
     /// Reads the file in `dir`. `None`: it is absent or damaged.
-    pub fn read(disk: &impl DiskRead, dir: &FileName) -> Result<Option<Identity>, DiskError> {
+    pub fn read(disk: &dyn DiskRead, dir: &FileName) -> Result<Option<Identity>, DiskError> {
         let file = dir.join(FILE);
         if disk.len(&file)? != Some(BYTES as u64) {
             return Ok(None);

@@ -78,7 +78,8 @@ pub mod wal;
 mod wire;
 
 pub use disk::{
-    BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName,
+    BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, DiskReader,
+    FileName,
 };
 pub use mem_disk::{MemDisk, MisdirectedWrite};
 

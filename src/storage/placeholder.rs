@@ -40,13 +40,13 @@ pub fn snapshot_header(stop_id: u64) -> String {
 }
 
 /// Whether `file` is the placeholder, with or without appended data.
-pub fn is_placeholder(disk: &impl DiskRead, file: &FileName) -> Result<bool, DiskError> {
+pub fn is_placeholder(disk: &dyn DiskRead, file: &FileName) -> Result<bool, DiskError> {
     Ok(disk.len(file)? >= Some(TEXT.len() as u64) && disk.read_at(file, 0, TEXT.len())? == TEXT)
 }
 
 /// Creates the placeholder, unless a file has its name. It replaces the empty directory that older
 /// versions used.
-pub fn create(disk: &mut impl Disk, file: &FileName) -> Result<(), DiskError> {
+pub fn create(disk: &mut dyn Disk, file: &FileName) -> Result<(), DiskError> {
     if disk.len(file)?.is_some() {
         return Ok(());
     }

@@ -23,7 +23,7 @@ const COPY_CHUNK_BYTES: Knob<usize> = Knob::new(1 << 20, 500..=4_000);
 /// Returns the name in `dir` for a file or directory called `name`. Emits the creation of `dir`,
 /// and the removal of the oldest entries beyond the limits.
 pub fn reserve(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     dir: &FileName,
     name: &str,
     ops: &mut Vec<DiskOp>,
@@ -55,7 +55,7 @@ pub fn reserve(
 
 /// Moves a file or directory into the quarantine `dir`, durably. Returns its new name.
 pub fn move_into(
-    disk: &mut impl Disk,
+    disk: &mut dyn Disk,
     dir: &FileName,
     file: &FileName,
 ) -> Result<FileName, DiskError> {
@@ -64,7 +64,7 @@ pub fn move_into(
 
 /// Like [`move_into`], with another `name` after the number.
 pub fn move_into_as(
-    disk: &mut impl Disk,
+    disk: &mut dyn Disk,
     dir: &FileName,
     file: &FileName,
     name: &str,
@@ -78,7 +78,7 @@ pub fn move_into_as(
 
 /// Like [`move_into`], under a name that no limit applies to.
 pub fn keep_contradicted(
-    disk: &mut impl Disk,
+    disk: &mut dyn Disk,
     dir: &FileName,
     store: &FileName,
 ) -> Result<FileName, DiskError> {
@@ -91,7 +91,7 @@ pub fn keep_contradicted(
     rename(disk, store, dir.join(&name))
 }
 
-fn rename(disk: &mut impl Disk, from: &FileName, to: FileName) -> Result<FileName, DiskError> {
+fn rename(disk: &mut dyn Disk, from: &FileName, to: FileName) -> Result<FileName, DiskError> {
     disk.execute(&DiskOp::Rename { from: from.clone(), to: to.clone() })?;
     disk.execute(&DiskOp::SyncDir { dir: to.parent() })?;
     disk.execute(&DiskOp::SyncDir { dir: from.parent() })?;
@@ -101,7 +101,7 @@ fn rename(disk: &mut impl Disk, from: &FileName, to: FileName) -> Result<FileNam
 /// Returns the name for a copy of a WAL segment. Emits the renaming of an earlier copy of the same
 /// segment, and the removal of the oldest copies beyond the limit.
 pub fn reserve_wal_copy(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     segment: &FileName,
     ops: &mut Vec<DiskOp>,
 ) -> Result<FileName, DiskError> {
@@ -132,7 +132,7 @@ pub fn reserve_wal_copy(
 
 /// Copies a file from `offset` on, durably. A copy that does not fit is removed again.
 pub(crate) fn copy(
-    disk: &mut impl Disk,
+    disk: &mut dyn Disk,
     from: &FileName,
     offset: u64,
     to: &FileName,
@@ -146,7 +146,7 @@ pub(crate) fn copy(
 
 /// Copies `from`, beginning at byte `start`, into the new file `to`, and syncs the copy.
 fn copy_bytes(
-    disk: &mut impl Disk,
+    disk: &mut dyn Disk,
     from: &FileName,
     start: u64,
     to: &FileName,
@@ -171,7 +171,7 @@ fn copy_bytes(
 
 /// Emits the removal of a file, or of a directory with its content. Returns their size in bytes.
 pub fn emit_removal(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     file: &FileName,
     ops: &mut Vec<DiskOp>,
 ) -> Result<u64, DiskError> {

@@ -16,7 +16,7 @@ const STEP_BYTES: Knob<u64> = Knob::new(1 << 20, 512..=4_096);
 /// Reads a range of a file and writes the same bytes again. They are durable after the next sync of
 /// the file.
 pub(crate) fn rewrite_range(
-    disk: &mut impl Disk,
+    disk: &mut dyn Disk,
     file: &FileName,
     range: Range<u64>,
 ) -> Result<(), DiskError> {

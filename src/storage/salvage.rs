@@ -39,7 +39,7 @@ impl Damage {
 /// Reads a whole file. Pages that cannot be read become zeros, which no checksum accepts. `None`:
 /// the file is missing or unusable. All failures are added to `damage`.
 pub(crate) fn read_file(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     file: &FileName,
     damage: &mut Vec<Damage>,
 ) -> Option<Bytes> {
@@ -84,7 +84,7 @@ pub(crate) fn read_file(
 }
 
 /// The names in a directory. A failure is added to `damage`.
-pub(crate) fn list(disk: &impl DiskRead, dir: &FileName, damage: &mut Vec<Damage>) -> Vec<String> {
+pub(crate) fn list(disk: &dyn DiskRead, dir: &FileName, damage: &mut Vec<Damage>) -> Vec<String> {
     match disk.list(dir) {
         Ok(names) => names,
         Err(error) => {

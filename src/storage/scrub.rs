@@ -100,9 +100,7 @@ impl ScrubTarget {
 
     /// The files of a revision log that are not being replaced. Holding the target of the active
     /// segment makes the next append copy its slots, so callers should not keep more than they use.
-    pub fn for_revision_log<R: DiskRead>(
-        log: &RevisionLog<R>,
-    ) -> impl Iterator<Item = ScrubTarget> {
+    pub fn for_revision_log(log: &RevisionLog) -> impl Iterator<Item = ScrubTarget> {
         let checks = log.file_checks().into_iter();
         checks.map(|(file, check)| ScrubTarget { file, check: Check::RevisionLog(check) })
     }
@@ -128,7 +126,7 @@ impl ScrubTarget {
     }
 
     /// Reads the whole file and checks it.
-    pub fn verify(&self, disk: &impl DiskRead) -> Result<(), ScrubError> {
+    pub fn verify(&self, disk: &dyn DiskRead) -> Result<(), ScrubError> {
         let file = &self.file;
         let corrupt = |offset, what| ScrubError::Corrupt { file: file.clone(), offset, what };
         let len = disk.len(file)?.ok_or_else(|| DiskError::NotFound { file: file.clone() })?;
@@ -156,7 +154,7 @@ impl ScrubTarget {
 
     /// Checks only the live revisions of the file, which are all that its owner does not have in
     /// memory. If they are intact, the owner can write the file again.
-    pub fn verify_live_revisions(&self, disk: &impl DiskRead) -> Result<(), ScrubError> {
+    pub fn verify_live_revisions(&self, disk: &dyn DiskRead) -> Result<(), ScrubError> {
         match &self.check {
             Check::RevisionLog(check) => Ok(check.verify_live_revisions(disk, &self.file)?),
             Check::Wal(_) | Check::Snap | Check::Identity => Ok(()),

@@ -144,7 +144,7 @@ pub fn save(dir: &FileName, name: SnapName, snapshot: &[u8], ops: &mut Vec<DiskO
 /// Unreadable files are renamed to `<name>.broken`. Files named `db.tmp*`, left by a
 /// defragmentation that etcd did not finish, are removed.
 pub fn load_newest(
-    disk: &mut impl Disk,
+    disk: &mut dyn Disk,
     dir: &FileName,
     accept: &mut dyn FnMut(SnapName) -> bool,
 ) -> Result<Option<(SnapName, Bytes)>, SnapError> {
@@ -177,7 +177,7 @@ pub fn load_newest(
 /// Files beyond the log index `last` are kept and not counted. Their writes may be in flight, and
 /// the result must not depend on the disk's progress.
 pub fn purge(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     dir: &FileName,
     last: u64,
     max: usize,

@@ -78,7 +78,7 @@ fn current_index_image(damaged: &DamagedFile<'_>) -> Option<(i64, Bytes)> {
 }
 
 /// Checks that exactly the live revisions can be read, except for those whose bytes have changed.
-fn check_reads(damaged: &DamagedFile<'_>, contents: &Contents, log: &RevisionLog<MemDisk>) {
+fn check_reads(damaged: &DamagedFile<'_>, contents: &Contents, log: &RevisionLog) {
     let model = &damaged.workload.model;
     let live = model.live(contents.applied_index, &damaged.workload.durable_dead);
     assert_eq!(tables(log), model.tables[&contents.applied_index], "the tables");
@@ -103,7 +103,7 @@ fn check_reads(damaged: &DamagedFile<'_>, contents: &Contents, log: &RevisionLog
 fn check_scan(
     damaged: &DamagedFile<'_>,
     contents: &Contents,
-    log: &RevisionLog<MemDisk>,
+    log: &RevisionLog,
     live: &Revisions,
     first_unreadable: Option<Revision>,
 ) {
@@ -137,12 +137,7 @@ fn assert_damage_is_named(
 }
 
 /// Checks that the scrub finds a damaged live record, and accepts every intact file.
-fn check_scrub(
-    damaged: &DamagedFile<'_>,
-    contents: &Contents,
-    log: &RevisionLog<MemDisk>,
-    disk: &MemDisk,
-) {
+fn check_scrub(damaged: &DamagedFile<'_>, contents: &Contents, log: &RevisionLog, disk: &MemDisk) {
     let targets = ScrubTarget::for_revision_log(log);
     let failed: Vec<_> = targets.filter(|target| target.verify(disk).is_err()).collect();
     let names: Vec<_> = failed.iter().map(|target| target.file().base()).collect();

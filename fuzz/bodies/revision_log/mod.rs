@@ -115,9 +115,9 @@ fn crash_and_restart(workload: &mut Workload) {
 fn open_with_memory_limit(
     disk: &mut MemDisk,
     layout: &Layout,
-) -> Result<(RevisionLog<MemDisk>, Recovered), RevLogError> {
+) -> Result<(RevisionLog, Recovered), RevLogError> {
     let total_bytes = layout.files.values().map(Vec::len).sum();
-    let reader = disk.clone();
+    let reader = disk.reader();
 
     memory::with_limit(total_bytes, MEMORY_FACTOR, FIXED_MEMORY_BYTES, || {
         RevisionLog::open(disk, reader, dir(), OPTS)

@@ -3,7 +3,7 @@
 
 use norn_harness::failure::{CheckResult, Failure};
 
-use norn_node::{Node, Reader};
+use norn_node::Node;
 
 /// Bytes by which one request may exceed a limit: a transaction with a few of the workloads'
 /// longest values.
@@ -18,13 +18,13 @@ pub(crate) const RESPONSE_SLACK_REAL: usize = 64;
 
 /// Checks the queues of a member. Call it after every turn. A member that has failed is not
 /// checked: it does nothing more, and still holds what it read when it started.
-pub(crate) fn check_limits<R: Reader>(node: &Node<R>, response_slack: usize) -> CheckResult {
+pub(crate) fn check_limits(node: &Node, response_slack: usize) -> CheckResult {
     check_limits_with_slack(node, response_slack, BYTES_SLACK)
 }
 
 /// Like [`check_limits`], for a run whose requests exceed a limit by at most `bytes_slack`.
-pub(crate) fn check_limits_with_slack<R: Reader>(
-    node: &Node<R>,
+pub(crate) fn check_limits_with_slack(
+    node: &Node,
     response_slack: usize,
     bytes_slack: usize,
 ) -> CheckResult {
@@ -47,10 +47,7 @@ pub(crate) fn check_limits_with_slack<R: Reader>(
 
 /// Checks that a member has no calls whose clients are gone. Call it after every turn, with the
 /// number of calls that clients still wait for.
-pub(crate) fn check_abandoned_calls<R: Reader>(
-    node: &Node<R>,
-    calls: impl FnOnce() -> usize,
-) -> CheckResult {
+pub(crate) fn check_abandoned_calls(node: &Node, calls: impl FnOnce() -> usize) -> CheckResult {
     let held = node.waiting_calls();
     if held == 0 {
         return Ok(());

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use norn_harness::failure::{CheckResult, Failure};
-use norn_node::{Node, Reader};
+use norn_node::Node;
 use norn_raft::quorum::Voters;
 use norn_raft::{EntryKind, Index, NodeId, RawNode};
 
@@ -82,7 +82,7 @@ impl DurableStateCheck {
 
     /// Checks a member. Call it after every turn. `is_elected`: the member leads, and this term had
     /// no leader before.
-    pub(crate) fn observe<R: Reader>(&mut self, node: &Node<R>, is_elected: bool) -> CheckResult {
+    pub(crate) fn observe(&mut self, node: &Node, is_elected: bool) -> CheckResult {
         self.observe_raft(node.raft(), node.applied(), is_elected)
     }
 

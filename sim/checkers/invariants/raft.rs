@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use norn_harness::failure::{CheckResult, Failure};
 use norn_harness::fault_log::{ClusterFault, FaultLog};
-use norn_node::{Command, Node, Reader};
+use norn_node::{Command, Node};
 use norn_raft::{Entry, Index};
 
 use crate::checkers::invariants::disks::DurableStateCheck;
@@ -99,7 +99,7 @@ impl RaftCheck {
 
     /// Records the state that a member starts with. If it does not derive from the log, as after a
     /// restore, responses cannot be compared with the model.
-    pub(crate) fn observe_initial_state<R: Reader>(&mut self, node: &Node<R>) {
+    pub(crate) fn observe_initial_state(&mut self, node: &Node) {
         for index in self.model.applied + 1..=node.applied() {
             // A difference is reported later, when the entry is applied.
             let _ = self.compare_entry(node, index);
@@ -152,7 +152,7 @@ impl RaftCheck {
 
     /// Checks a member, records its progress, and advances the model by the entries that the member
     /// has applied. Call this after every turn.
-    pub(crate) fn observe<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
+    pub(crate) fn observe(&mut self, node: &Node) -> CheckResult {
         let id = node.id();
         let raft = node.raft();
         let term = raft.term().0;
@@ -267,7 +267,7 @@ impl RaftCheck {
 
     /// Compares a member's applied entry with the cluster's log, or adds the entry to that log if
     /// no member has shown it before. An entry that is no longer available is skipped.
-    fn compare_entry<R: Reader>(&mut self, node: &Node<R>, index: u64) -> CheckResult {
+    fn compare_entry(&mut self, node: &Node, index: u64) -> CheckResult {
         let storage = node.raft().storage();
         // `u64::MAX` lifts the limit on bytes.
         let stored = storage.entries(Index(index), Index(index + 1), u64::MAX).ok();
@@ -301,7 +301,7 @@ impl RaftCheck {
     }
 
     /// Index up to which a member's log agrees with the log of the cluster.
-    pub(crate) fn common_prefix_with<R: Reader>(&self, node: &Node<R>) -> u64 {
+    pub(crate) fn common_prefix_with(&self, node: &Node) -> u64 {
         let is_same = |index: &u64| {
             node.raft().entry(Index(*index)).is_some_and(|entry| self.log.get(index) == Some(entry))
         };
@@ -310,7 +310,7 @@ impl RaftCheck {
 
     /// Updates the copy of a member's unapplied entries. The member may apply and drop them within
     /// one turn, after which only this copy can be compared.
-    fn record_unapplied_entries<R: Reader>(&mut self, node: &Node<R>) {
+    fn record_unapplied_entries(&mut self, node: &Node) {
         let raft = node.raft();
         let unapplied = self.unapplied.entry(node.id()).or_default();
         // Forget the entries past the log's end: a new leader has removed them.
@@ -352,7 +352,7 @@ impl RaftCheck {
 
     /// Compares a member's revision with the first one reported for its applied index, and its
     /// revision and cluster version with the model's.
-    fn compare_revision<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
+    fn compare_revision(&mut self, node: &Node) -> CheckResult {
         let index = node.applied();
         let revision = node.store().current();
         let id = node.id();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use norn_harness::difference::{Rows, differing_rows};
 use norn_harness::failure::{CheckResult, Failure};
-use norn_node::{Member, Node, Reader};
+use norn_node::{Member, Node};
 
 use crate::checkers::model::Model;
 use crate::checkers::model::state::ModelState;
@@ -26,12 +26,7 @@ pub(crate) enum Step {
 }
 
 /// Like [`check`], but a failure also names `step`, which has led to the wrong state.
-pub(crate) fn check_after<R: Reader>(
-    step: Step,
-    host: usize,
-    node: &Node<R>,
-    model: &Model,
-) -> CheckResult {
+pub(crate) fn check_after(step: Step, host: usize, node: &Node, model: &Model) -> CheckResult {
     let Err(mut failure) = check(host, node, model) else { return Ok(()) };
 
     failure.detail += &match step {
@@ -61,7 +56,7 @@ fn describe_suspects(failure: &Failure, model: &Model, matched_at: u64, applied:
 /// Checks a member's count of log bytes, and that its index and its disk have equally many
 /// revisions, except during a compaction. Then compares the member's state with the model's. Only
 /// that comparison is skipped if the member has applied more than the model.
-pub(crate) fn check<R: Reader>(host: usize, node: &Node<R>, model: &Model) -> CheckResult {
+pub(crate) fn check(host: usize, node: &Node, model: &Model) -> CheckResult {
     check_log_bytes(host, node)?;
 
     let (known, kept) = node.revision_counts();
@@ -75,12 +70,7 @@ pub(crate) fn check<R: Reader>(host: usize, node: &Node<R>, model: &Model) -> Ch
 
 /// Checks the member of a rebuilt or restored cluster, which has the data as of an entry of the old
 /// one. A restore may have compacted its keys.
-pub(crate) fn check_data<R: Reader>(
-    host: usize,
-    node: &Node<R>,
-    model: &Model,
-    index: u64,
-) -> CheckResult {
+pub(crate) fn check_data(host: usize, node: &Node, model: &Model, index: u64) -> CheckResult {
     let has_history = model
         .at_index
         .get(&index)
@@ -93,9 +83,9 @@ pub(crate) fn check_data<R: Reader>(
 
 /// Compares the member's rows that `is_compared` selects with the model's rows after entry `index`.
 /// Passes if the model has not reached that entry.
-fn compare<R: Reader>(
+fn compare(
     host: usize,
-    node: &Node<R>,
+    node: &Node,
     model: &Model,
     index: u64,
     is_compared: impl Fn(&str) -> bool,
@@ -191,7 +181,7 @@ fn expected_rows(state: &ModelState<'_>, ttl_min: i64) -> Rows {
 
 /// Checks the log's running sum of payload bytes, on which the limits on memory rely, against all
 /// of its entries. They are read without a limit on bytes.
-fn check_log_bytes<R: Reader>(host: usize, node: &Node<R>) -> CheckResult {
+fn check_log_bytes(host: usize, node: &Node) -> CheckResult {
     let log = node.raft().storage();
     let entries =
         log.entries(log.first_index(), log.last_index().next(), u64::MAX).unwrap_or_default();

@@ -22,9 +22,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use norn_harness::failure::{CheckResult, Failure};
-use norn_node::{
-    CallId, Error, Method, Node, NodeEvent, NodeInput, NodeOutput, Reader, WatchOutput,
-};
+use norn_node::{CallId, Error, Method, Node, NodeEvent, NodeInput, NodeOutput, WatchOutput};
 use norn_proto::etcdserverpb::WatchResponse;
 use norn_raft::Index;
 use norn_storage::{Completion, DiskError, FileName};
@@ -36,8 +34,8 @@ pub(crate) use self::overlaps::Overlaps;
 use super::raft::{Moment, RaftMonitors};
 use crate::run_plan::overlap::Interruption;
 
-struct Turn<'a, R> {
-    node: &'a Node<R>,
+struct Turn<'a> {
+    node: &'a Node,
     at: Moment,
     /// See [`RaftMonitors::confirmed`].
     confirmed: Moment,
@@ -56,7 +54,7 @@ struct Turn<'a, R> {
 /// The text of a line, and its first field if that is a number.
 type LogLine = (&'static str, Option<u64>);
 
-impl<R> Turn<'_, R> {
+impl Turn<'_> {
     fn has_renewals(&self) -> bool {
         let mut calls = self.responses.iter().map(|(call, _)| call).chain(self.pending.values());
         calls.any(|call| call.method == Method::LeaseKeepAlive)
@@ -138,7 +136,7 @@ impl Monitors {
     }
 
     /// Checks the turn whose inputs and outputs the member's monitors have seen.
-    pub(crate) fn check<R: Reader>(&mut self, machine: usize, node: &Node<R>) -> CheckResult {
+    pub(crate) fn check(&mut self, machine: usize, node: &Node) -> CheckResult {
         // A failed node is not checked, because it has stopped in the middle of a turn.
         if node.has_failed() {
             return Ok(());
@@ -267,7 +265,7 @@ impl MemberMonitors {
     }
 
     /// Ends a turn: pairs its replies with the pending calls, and runs the monitors of this member.
-    fn check<R: Reader>(&mut self, node: &Node<R>, has_lease_checkpoints: bool) -> CheckResult {
+    fn check(&mut self, node: &Node, has_lease_checkpoints: bool) -> CheckResult {
         let at = self.raft.last_turn();
         let before = self.applied.replace(node.applied());
         let has_applied = before != Some(node.applied());

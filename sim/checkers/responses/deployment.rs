@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use norn_node::{Node, Reader};
+use norn_node::Node;
 
 use crate::run_plan::options::{Options, TOKEN_TTL_S};
 
@@ -50,7 +50,7 @@ impl Deployment {
     }
 
     /// Records a member after a turn. `log_len` is the newest index that any member has applied.
-    pub(crate) fn observe<R: Reader>(&mut self, node: &Node<R>, log_len: u64) {
+    pub(crate) fn observe(&mut self, node: &Node, log_len: u64) {
         if node.is_leader() {
             let term = node.raft().term().0;
             if self.leaders.insert(node.id(), term) != Some(term) {
@@ -74,7 +74,7 @@ impl Deployment {
     }
 
     /// Records a member that has started, or has installed a snapshot.
-    pub(crate) fn observe_new_state<R: Reader>(&mut self, node: &Node<R>) {
+    pub(crate) fn observe_new_state(&mut self, node: &Node) {
         let config = node.config();
 
         self.bases.insert(node.id(), node.applied());

@@ -6,7 +6,6 @@ use std::time::Duration;
 use norn_harness::rng::{Rng, mix};
 use norn_node::{Config, Node, NodeInput};
 use norn_raft::{EntryKind, Index, Message};
-use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{Environment, Host};
 use norn_server::serve::ProcessExit;
 
@@ -61,7 +60,7 @@ impl SeededEnvironment {
         }
     }
 
-    fn update_volume(&self, host: Host, node: &Node<Reader>) {
+    fn update_volume(&self, host: Host, node: &Node) {
         let mut volumes = self.deployment.volumes.borrow_mut();
         let volume = &mut volumes[self.deployment.pods.borrow()[host].volume];
         let durable = node.raft().first_unstable().prev().0;
@@ -121,7 +120,7 @@ impl Environment for SeededEnvironment {
         }
     }
 
-    fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
+    fn on_turn(&mut self, host: Host, node: &Node) {
         if let Some(monitors) = &mut self.monitors {
             monitors.on_turn(host, node);
         }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use norn_harness::failure::{CheckResult, Failure};
 use norn_node::{ChangeContext, JoinRequest, Method, Node, NodeInput, quorum};
 use norn_raft::{ConfChange, ConfChangeKind, EntryKind, Index, codec};
-use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{Host, now};
 
 use super::deployment::{Deployment, Pod, VOTERS_MAX};
@@ -123,13 +122,13 @@ impl Monitors {
         }
     }
 
-    pub(super) fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
+    pub(super) fn on_turn(&mut self, host: Host, node: &Node) {
         if let Err(Failure { invariant, detail, .. }) = self.check_turn(host, node) {
             self.deployment.fail(invariant, format!("@{host}: {detail}"));
         }
     }
 
-    fn check_turn(&mut self, host: Host, node: &Node<Reader>) -> CheckResult {
+    fn check_turn(&mut self, host: Host, node: &Node) -> CheckResult {
         if !self.process(host).has_turned {
             self.process(host).has_turned = true;
             self.update_ids(host);
@@ -157,7 +156,7 @@ impl Monitors {
     }
 
     /// Checks the identity with which a process has started, if its volume did not have it before.
-    fn check_start(&mut self, host: Host, node: &Node<Reader>) -> CheckResult {
+    fn check_start(&mut self, host: Host, node: &Node) -> CheckResult {
         let pod = self.deployment.pod(host);
         let cluster = node.cluster_id();
         let id = node.id();
@@ -175,7 +174,7 @@ impl Monitors {
     }
 
     /// Checks that all initial members agree on the list, and were empty at one common moment.
-    fn check_bootstrap(&mut self, own: &Pod, node: &Node<Reader>) -> CheckResult {
+    fn check_bootstrap(&mut self, own: &Pod, node: &Node) -> CheckResult {
         let cluster = node.cluster_id();
         let mut names = BTreeSet::new();
         let mut from = Duration::ZERO;
@@ -222,7 +221,7 @@ impl Monitors {
     fn check_change(
         &mut self,
         host: Host,
-        node: &Node<Reader>,
+        node: &Node,
         change: &ConfChange,
         joins: &[JoinRequest],
     ) -> CheckResult {

@@ -118,7 +118,7 @@ struct Start<'a> {
     disk: MemDisk,
     config: &'a Config,
     /// The member from whose disk this one was copied.
-    running: &'a Node<MemDisk>,
+    running: &'a Node,
 }
 
 impl Start<'_> {
@@ -239,8 +239,8 @@ impl Start<'_> {
         }
     }
 
-    fn open(&mut self) -> Result<Node<MemDisk>, String> {
-        let reader = self.disk.clone();
+    fn open(&mut self) -> Result<Node, String> {
+        let reader = self.disk.reader();
         let opened = Node::open(&mut self.disk, reader, self.config.clone(), self.running.now());
 
         opened.map_err(|error| error.to_string())
@@ -261,8 +261,8 @@ impl Start<'_> {
     }
 
     /// Lets a started member run without peers. Returns false if it has found damage and failed.
-    fn run_and_compare(&mut self, node: Node<MemDisk>) -> bool {
-        let promises = |node: &Node<MemDisk>| {
+    fn run_and_compare(&mut self, node: Node) -> bool {
+        let promises = |node: &Node| {
             let raft = node.raft();
             let durable = raft.storage().hard_state();
 

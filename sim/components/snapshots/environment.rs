@@ -9,7 +9,6 @@ use std::time::Duration;
 use norn_harness::rng::Rng;
 use norn_node::{Config, Node};
 use norn_raft::Message;
-use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{Environment, Host};
 
 use super::MEMBERS;
@@ -109,7 +108,7 @@ impl Environment for SlowLinks {
         }
     }
 
-    fn on_turn(&mut self, host: Host, node: &Node<Reader>) {
+    fn on_turn(&mut self, host: Host, node: &Node) {
         let mut observations = self.observations.borrow_mut();
         observations.member_ids[host] = node.id();
         observations.is_installing[host] = node.is_installing_snapshot();

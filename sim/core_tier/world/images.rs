@@ -30,7 +30,7 @@ impl World {
         };
         let image = serialize_image(host.node());
 
-        let problem = match Node::resume(member.disk.clone(), image.clone()) {
+        let problem = match Node::resume(member.disk.reader(), image.clone()) {
             // Clients that are reading a large range response would have to switch to the copy.
             Ok((_, readers)) if !readers.is_empty() => return,
             Ok((resumed, _)) if serialize_image(&resumed) == image => {
@@ -47,7 +47,7 @@ impl World {
     }
 }
 
-fn serialize_image(node: &Node<SimDisk>) -> Bytes {
+fn serialize_image(node: &Node) -> Bytes {
     let mut bytes = Vec::new();
     let Ok(()) = node.image().write(|chunk| {
         bytes.extend_from_slice(chunk);

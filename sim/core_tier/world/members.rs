@@ -60,7 +60,7 @@ impl World {
         let mut disk = member.disk.clone();
         let config = member.config.clone();
         let clock = member.clock;
-        let reader = disk.clone();
+        let reader = disk.reader();
         let now = Time::from_ms(clock.ms_at(self.now));
 
         let ops_before = disk.inner.ops();

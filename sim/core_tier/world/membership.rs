@@ -158,7 +158,7 @@ impl World {
     /// sender of its removal.
     pub(super) fn rejects_removed_sender(&mut self, from: usize, to: usize) -> bool {
         let id = self.members[from].id;
-        let knows = |node: &norn_node::Node<_>| node.members().is_removed(id);
+        let knows = |node: &norn_node::Node| node.members().is_removed(id);
         let refused = self.members[to].host.as_ref().is_some_and(|host| knows(host.node()));
         if refused && self.members[from].is_retired {
             self.schedule(1_000, ScheduledEvent::Retire { node: from });

@@ -77,7 +77,7 @@ impl World {
     }
 
     /// The node of a running member whose disk has no injected damage.
-    pub(super) fn checked_node(&self, node: usize) -> Option<&Node<SimDisk>> {
+    pub(super) fn checked_node(&self, node: usize) -> Option<&Node> {
         let member = &self.members[node];
         let is_checked = member.is_member && !member.is_rotten && !member.may_fail;
 
@@ -86,12 +86,7 @@ impl World {
 
     /// Cuts the power of a copy of a member's disk. `seed` decides which of the writes in flight
     /// survive.
-    pub(super) fn copy_after_power_loss(
-        &self,
-        node: usize,
-        running: &Node<SimDisk>,
-        seed: u64,
-    ) -> SimDisk {
+    pub(super) fn copy_after_power_loss(&self, node: usize, running: &Node, seed: u64) -> SimDisk {
         let mut disk = self.members[node].disk.inner.snapshot_image();
         disk.defer(true);
         for batch in running.writes_in_flight() {
@@ -104,10 +99,11 @@ impl World {
     }
 
     /// Opens a copy of a member's disk that has lost power.
-    fn check_copy(&self, node: usize, running: &Node<SimDisk>, seed: u64) -> CheckResult {
+    fn check_copy(&self, node: usize, running: &Node, seed: u64) -> CheckResult {
         let member = &self.members[node];
         let disk = self.copy_after_power_loss(node, running, seed);
-        let opened = Node::open(&mut disk.clone(), disk, member.config.clone(), Time::from_ms(1));
+        let opened =
+            Node::open(&mut disk.clone(), disk.reader(), member.config.clone(), Time::from_ms(1));
 
         let problem = match opened {
             Ok(copy) => {
@@ -122,7 +118,7 @@ impl World {
         Err(Failure::new("A power loss at any time keeps all that is durable.", detail))
     }
 
-    fn find_loss(&self, running: &Node<SimDisk>, copy: &Node<SimDisk>) -> Option<String> {
+    fn find_loss(&self, running: &Node, copy: &Node) -> Option<String> {
         let durable = running.raft().storage();
         let found = copy.raft().storage();
         let before = durable.hard_state();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use norn_harness::failure::{CheckResult, Failure};
 use norn_harness::record::EventKind;
 use norn_harness::rng::{Rng, mix};
-use norn_node::{CallId, Credentials, EXPORT_IN_PARTS, Host, Method, Node, NodeInput, Reader};
+use norn_node::{CallId, Credentials, EXPORT_IN_PARTS, Host, Method, Node, NodeInput};
 use norn_storage::scrub::ScrubTarget;
 use norn_storage::{Disk, DiskOp, MemDisk};
 
@@ -28,7 +28,7 @@ const CRASH_PERMILLE: u64 = 400;
 const NO_FALSE_DAMAGE: &str = "A scrub finds no damage on an intact disk.";
 
 /// Scrubs the files that are being created or replaced. A periodic scrub rarely meets one.
-pub(super) fn scrub_new_files<R: Reader>(node: &Node<R>, disk: &MemDisk) -> CheckResult {
+pub(super) fn scrub_new_files(node: &Node, disk: &MemDisk) -> CheckResult {
     let ops = node.writes_in_flight().flat_map(|batch| &batch.ops);
     let new: Vec<_> = ops
         .filter_map(|op| match op {

@@ -87,7 +87,7 @@ impl World {
 }
 
 /// Describes the last change that is durable, unless the durable commit index covers it.
-fn situation(node: &Node<SimDisk>) -> Option<Situation> {
+fn situation(node: &Node) -> Option<Situation> {
     let log = node.raft().storage();
     let entry = changes(node, log.hard_state().commit, log.last_index()).last()?;
     let change = codec::decode_conf_change(entry.data.clone()).ok()?;
@@ -100,7 +100,7 @@ fn situation(node: &Node<SimDisk>) -> Option<Situation> {
 }
 
 /// The membership changes after `commit` and up to `last`, without those of the bootstrap.
-fn changes(node: &Node<SimDisk>, commit: Index, last: Index) -> impl Iterator<Item = &Entry> {
+fn changes(node: &Node, commit: Index, last: Index) -> impl Iterator<Item = &Entry> {
     let raft = node.raft();
     let first = commit.next().max(raft.first_index());
     let entries = (first.0..=last.0).filter_map(|index| raft.entry(Index(index)));

@@ -8,7 +8,7 @@ use norn_mvcc::{Revision, Values};
 use norn_storage::revlog::ReadOutcome;
 
 use super::{Backend, BackendError};
-use crate::{Error, Reader};
+use crate::Error;
 
 /// Limits on reading a response in one pass.
 #[derive(Clone, Copy, Debug)]
@@ -51,13 +51,13 @@ impl Unread {
 }
 
 /// The backend's values, read without blocking and up to a number of bytes.
-pub(crate) struct LimitedValues<'a, R> {
-    backend: &'a Backend<R>,
+pub(crate) struct LimitedValues<'a> {
+    backend: &'a Backend,
     bytes_left: Cell<usize>,
 }
 
-impl<'a, R: Reader> LimitedValues<'a, R> {
-    pub(crate) fn new(backend: &'a Backend<R>, bytes_max: usize) -> LimitedValues<'a, R> {
+impl<'a> LimitedValues<'a> {
+    pub(crate) fn new(backend: &'a Backend, bytes_max: usize) -> LimitedValues<'a> {
         LimitedValues { backend, bytes_left: Cell::new(bytes_max) }
     }
 }
@@ -76,7 +76,7 @@ fn log_error(error: norn_storage::revlog::RevLogError) -> LimitedError {
     LimitedError::Backend(BackendError::Log(error))
 }
 
-impl<R: Reader> Values for LimitedValues<'_, R> {
+impl Values for LimitedValues<'_> {
     type Error = LimitedError;
 
     fn read(&self, revision: Revision) -> Result<Bytes, LimitedError> {

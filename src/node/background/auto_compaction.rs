@@ -7,12 +7,12 @@ use norn_proto::etcdserverpb as pb;
 use norn_raft::RawNode;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
 use crate::calls::Proposals;
 use crate::command::Command;
 use crate::config::AutoCompaction;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::{Reader, Time};
 
 const HOUR_MS: u64 = 3_600_000;
 /// Check interval of the revision mode.
@@ -98,11 +98,11 @@ impl AutoCompactor {
     }
 
     /// Proposes a compaction if one is due. Only the leader does this.
-    pub(crate) fn propose<R: Reader>(
+    pub(crate) fn propose(
         &mut self,
         turn: &mut Turn,
         raft: &RawNode,
-        state: &State<R>,
+        state: &State,
         proposals: &mut Proposals,
     ) {
         let current = state.store.current();

@@ -12,12 +12,12 @@ use norn_storage::wal::WalSnapshot;
 use serde::{Deserialize, Serialize};
 
 use super::voter_rank;
+use crate::Time;
 use crate::backend::Backend;
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::pacing::Pacer;
-use crate::{Reader, Time};
 
 /// Bytes appended to the revision log after which a checkpoint is taken even if the entries were
 /// few. A restart reads these bytes again, and the WAL is kept for them.
@@ -47,7 +47,7 @@ struct Progress {
 }
 
 impl Progress {
-    fn now<R: Reader>(turn: &Turn, state: &State<R>) -> Progress {
+    fn now(turn: &Turn, state: &State) -> Progress {
         let appended = state.backend.log.appended_bytes();
 
         Progress { applied: state.applied, appended, time: turn.now }
@@ -101,7 +101,7 @@ impl Checkpoints {
 
     /// Whether a checkpoint is due. `is_wanted` is true if space reclamation or a repair waits for
     /// one.
-    pub(super) fn is_due<R: Reader>(&self, turn: &Turn, state: &State<R>, is_wanted: bool) -> bool {
+    pub(super) fn is_due(&self, turn: &Turn, state: &State, is_wanted: bool) -> bool {
         let log = &state.backend.log;
         let start = self.period_start;
         assert!(log.appended_bytes() >= start.appended, "fewer than {} bytes", start.appended);
@@ -141,11 +141,11 @@ impl Checkpoints {
     /// Whether a checkpoint that is due may begin. It becomes due on all members at once, because
     /// they apply the same entries and compactions. While clients are active, each voter therefore
     /// waits according to its rank, so that the others form a quorum that is not delayed.
-    pub(super) fn may_begin<R: Reader>(
+    pub(super) fn may_begin(
         &mut self,
         turn: &Turn,
         raft: &RawNode,
-        state: &State<R>,
+        state: &State,
         is_urgent: bool,
     ) -> bool {
         let voters = raft.membership().voters.incoming.len().max(1) as u64;
@@ -172,11 +172,11 @@ impl Checkpoints {
     }
 
     /// Writes the next chunk of the `.live` files if it is due. Returns whether more remains.
-    pub(super) fn step_live_files<R: Reader>(
+    pub(super) fn step_live_files(
         &mut self,
         turn: &Turn,
         work: &mut WriteQueues,
-        backend: &mut Backend<R>,
+        backend: &mut Backend,
     ) -> bool {
         assert!(!self.is_writing, "the checkpoint of {} is not durable yet", self.index);
         self.is_saving = backend.log.has_outdated_live_files();
@@ -192,12 +192,7 @@ impl Checkpoints {
 
     /// Queues the writes of a checkpoint and its `.snap` file. Returns `false` if the revision log
     /// cannot take a checkpoint now.
-    pub(super) fn take<R: Reader>(
-        &mut self,
-        turn: &Turn,
-        work: &mut WriteQueues,
-        state: &mut State<R>,
-    ) -> bool {
+    pub(super) fn take(&mut self, turn: &Turn, work: &mut WriteQueues, state: &mut State) -> bool {
         assert!(!self.is_writing, "two checkpoints, and that of {} is not durable", self.index);
         state.commit(turn, work);
         let mut ops = Vec::new();

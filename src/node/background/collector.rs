@@ -6,11 +6,11 @@ use norn_storage::revlog::GcProgress;
 use serde::{Deserialize, Serialize};
 
 use super::compaction::PAUSE_DIVISOR;
+use crate::Time;
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::pacing::Pacer;
-use crate::{Reader, Time};
 
 /// Bytes that the collector reads per step, on the node's thread: about a millisecond of a fast
 /// disk.
@@ -59,11 +59,11 @@ impl GarbageCollector {
 
     /// Runs one step if it is due. Returns whether there was nothing to collect. A step that was
     /// not due, or was blocked, returns `false`.
-    pub(super) fn step<R: Reader>(
+    pub(super) fn step(
         &mut self,
         turn: &mut Turn,
         work: &mut WriteQueues,
-        state: &mut State<R>,
+        state: &mut State,
         is_exclusive: bool,
     ) -> bool {
         if self.is_writing || !is_exclusive || self.end_of_pause(turn) > turn.now {
@@ -94,10 +94,10 @@ impl GarbageCollector {
 /// Handles a full disk while the collector copies. The copy first gets the space of the spare WAL
 /// segment, and is aborted if no spare was freed. Returns whether there was a copy to retry or to
 /// abort.
-pub(crate) fn give_way<R: Reader>(
+pub(crate) fn give_way(
     turn: &mut Turn,
     work: &mut WriteQueues,
-    state: &mut State<R>,
+    state: &mut State,
     has_freed_spare: bool,
 ) -> bool {
     let log = &mut state.backend.log;

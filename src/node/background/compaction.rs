@@ -12,7 +12,7 @@ use crate::log::writes::WriteQueues;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::pacing::Pacer;
-use crate::{Error, Reader, Time};
+use crate::{Error, Time};
 
 /// Time after which a compaction shortens its pauses, by dividing them by `PAUSE_DIVISOR`.
 /// kube-apiserver compacts every five minutes, and space is only freed between two compactions.
@@ -98,7 +98,7 @@ impl CompactionTask {
     }
 
     /// Whether a compaction has removed some of its revisions. One that only waits has not begun.
-    pub(super) fn has_begun<R: Reader>(&self, state: &State<R>) -> bool {
+    pub(super) fn has_begun(&self, state: &State) -> bool {
         self.started.is_some() && state.store.is_compacting()
     }
 
@@ -106,7 +106,7 @@ impl CompactionTask {
     /// that the compaction would remove. So it is only allowed if compactions follow each other
     /// without a gap, or if a round of reclamation is running (`is_reclaiming`), and never under
     /// NOSPACE.
-    pub(super) fn may_yield<R: Reader>(&self, state: &State<R>, is_reclaiming: bool) -> bool {
+    pub(super) fn may_yield(&self, state: &State, is_reclaiming: bool) -> bool {
         (self.is_back_to_back || is_reclaiming)
             && !self.has_begun(state)
             && !state.alarms.has_no_space()
@@ -124,12 +124,7 @@ impl CompactionTask {
     }
 
     /// Removes the next revisions.
-    pub(crate) fn step<R: Reader>(
-        &mut self,
-        turn: &mut Turn,
-        work: &mut WriteQueues,
-        state: &mut State<R>,
-    ) {
+    pub(crate) fn step(&mut self, turn: &mut Turn, work: &mut WriteQueues, state: &mut State) {
         debug_assert!(state.store.next_compaction().is_some(), "a step without a compaction");
 
         self.pace.record_step(turn.now);
@@ -162,7 +157,7 @@ impl CompactionTask {
     }
 
     /// Finishes a compaction whose removals are done, and responds to the calls that waited for it.
-    fn finish<R: Reader>(&mut self, turn: &mut Turn, state: &mut State<R>, main: i64) {
+    fn finish(&mut self, turn: &mut Turn, state: &mut State, main: i64) {
         let compacted = state.store.compacted();
         assert!(main <= compacted, "removed what is before {main}, and {compacted} can be read");
 

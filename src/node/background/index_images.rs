@@ -20,7 +20,7 @@ use crate::state::State;
 use crate::state::index_image::{VERSION, encode_leases};
 use crate::turn::Turn;
 use crate::turn::pacing::Pacer;
-use crate::{Error, Reader, Time};
+use crate::{Error, Time};
 
 /// Bytes of history verified per turn. A slow disk delivers them in a millisecond.
 const VERIFY_BYTES: Knob<usize> = Knob::new(256 << 10, 200..=4_000);
@@ -85,7 +85,7 @@ impl IndexImages {
 
     /// Whether history can be verified now. A running compaction would keep invalidating the
     /// digests that the verification computes.
-    pub(crate) fn can_verify<R: Reader>(&self, state: &State<R>) -> bool {
+    pub(crate) fn can_verify(&self, state: &State) -> bool {
         self.unverified.is_some() && !state.store.is_compacting()
     }
 
@@ -101,7 +101,7 @@ impl IndexImages {
     }
 
     /// Whether a new image is worth its write.
-    pub(super) fn is_due<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+    pub(super) fn is_due(&self, turn: &Turn, state: &State) -> bool {
         let log = &state.backend.log;
         assert!(log.appended_bytes() >= self.appended_at, "fewer than {} bytes", self.appended_at);
         // A restart would have to read these bytes after the newest image.
@@ -120,7 +120,7 @@ impl IndexImages {
 
     /// Whether an image is due that must not wait for more writes, because this state was built by
     /// a scan that the next start would repeat.
-    pub(super) fn wants_checkpoint<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+    pub(super) fn wants_checkpoint(&self, turn: &Turn, state: &State) -> bool {
         self.scanned_bytes >= turn.config.image_debt_bytes.max(1) && self.is_due(turn, state)
     }
 
@@ -128,7 +128,7 @@ impl IndexImages {
     /// image. A corrupt record would never be served, since every read checks its checksum. But the
     /// operator should learn of it soon after the restart, not from a client that happens to read
     /// it.
-    pub(crate) fn verify<R: Reader>(&mut self, turn: &mut Turn, state: &mut State<R>) {
+    pub(crate) fn verify(&mut self, turn: &mut Turn, state: &mut State) {
         if !self.can_verify(state) {
             return;
         }
@@ -153,12 +153,7 @@ impl IndexImages {
 
     /// Starts an image. Everything applied is appended to the log first, because the image must not
     /// be ahead of it.
-    pub(super) fn begin<R: Reader>(
-        &mut self,
-        turn: &Turn,
-        work: &mut WriteQueues,
-        state: &mut State<R>,
-    ) {
+    pub(super) fn begin(&mut self, turn: &Turn, work: &mut WriteQueues, state: &mut State) {
         assert!(self.job.is_none(), "a second image begins: {:?}", self.job);
         state.commit(turn, work);
 
@@ -182,12 +177,7 @@ impl IndexImages {
 
     /// Emits the next chunk. Returns true once the last one is on disk and the checkpoint can
     /// follow.
-    pub(super) fn step<R: Reader>(
-        &mut self,
-        turn: &Turn,
-        work: &mut WriteQueues,
-        state: &State<R>,
-    ) -> bool {
+    pub(super) fn step(&mut self, turn: &Turn, work: &mut WriteQueues, state: &State) -> bool {
         if self.due(turn, work).is_none_or(|due| due > turn.now) {
             return false;
         }
@@ -228,7 +218,7 @@ impl IndexImages {
 
     /// Emits the operations that make the image valid. The checkpoint must follow in the same
     /// batch.
-    pub(super) fn finish<R: Reader>(&mut self, work: &mut WriteQueues, backend: &mut Backend<R>) {
+    pub(super) fn finish(&mut self, work: &mut WriteQueues, backend: &mut Backend) {
         let Some(job) = self.job.take() else { return };
         assert!(matches!(job.part, ImageSection::Complete), "an image ends in {:?}", job.part);
         assert!(!job.is_writing, "an image is finished before its last chunk is on disk");
@@ -244,8 +234,8 @@ impl IndexImages {
 
 /// Reads a step's worth of records from `from` on, which checks their checksums. Returns where to
 /// continue, if any are left up to the revision `to_main`.
-fn verify_records<R: Reader>(
-    backend: &Backend<R>,
+fn verify_records(
+    backend: &Backend,
     from: Revision,
     to_main: i64,
 ) -> Result<Option<Revision>, Error> {

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use norn_raft::Index;
 use serde::{Deserialize, Serialize};
 
-use crate::Reader;
 use crate::log::Log;
 use crate::state::State;
 use crate::turn::Turn;
@@ -42,7 +41,7 @@ impl LogRetention {
     }
 
     /// Trims the entries beyond the limits.
-    pub(super) fn trim<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
+    pub(super) fn trim(&mut self, turn: &Turn, log: &mut Log, state: &State) {
         self.update_trim_target(turn, log, state);
 
         let to = self.trim_to;
@@ -70,7 +69,7 @@ impl LogRetention {
 
     /// Advances `trim_to` if enough entries were applied since the last decision, or if the log
     /// exceeds its byte limit. It then also moves raft's snapshot to the applied index.
-    fn update_trim_target<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
+    fn update_trim_target(&mut self, turn: &Turn, log: &mut Log, state: &State) {
         let applied = state.applied;
         let before = self.decided_at;
         assert!(before <= applied, "entry {applied} is the last applied one after {before}");
@@ -123,7 +122,7 @@ impl LogRetention {
 
 /// Whether an older server may join. It must start from a snapshot, so the first entry is trimmed:
 /// the log may have set a newer cluster version before a downgrade, and etcd panics at that entry.
-fn admits_older_servers<R: Reader>(state: &State<R>) -> bool {
+fn admits_older_servers(state: &State) -> bool {
     let version = state.cluster_version.as_deref().and_then(parse_version);
     // A cluster version below 3.5 does not count: it only means that the version of some member is
     // not known yet.

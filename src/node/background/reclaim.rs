@@ -16,11 +16,11 @@ use norn_raft::Index;
 use serde::{Deserialize, Serialize};
 
 use super::compaction::POSTPONED;
+use crate::Error;
 use crate::ids::CallId;
 use crate::log::writes::WriteQueues;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::{Error, Reader};
 
 /// Dead bytes that trigger a round without a Defragment call.
 const DEAD_BYTES_MIN: Knob<u64> = Knob::new(1 << 20, 100..=10_000);
@@ -89,7 +89,7 @@ impl SpaceReclaimer {
     }
 
     /// Derives the store's capacity from the `bytes` that are free on its disk now.
-    pub(crate) fn set_free_space<R: Reader>(&mut self, state: &State<R>, bytes: u64) {
+    pub(crate) fn set_free_space(&mut self, state: &State, bytes: u64) {
         self.capacity = Some(state.backend.log.size_on_disk().saturating_add(bytes));
     }
 
@@ -98,37 +98,37 @@ impl SpaceReclaimer {
     }
 
     /// The bytes by which the WAL can grow without taking space that the store needs.
-    pub(super) fn spare_wal_bytes<R: Reader>(&self, turn: &Turn, state: &State<R>) -> u64 {
+    pub(super) fn spare_wal_bytes(&self, turn: &Turn, state: &State) -> u64 {
         self.free_wal_bytes.unwrap_or_else(|| self.spare_bytes(turn, state))
     }
 
     /// Whether the dead bytes exceed the disk space that would be free after copying one segment.
     /// `false` if the disk's capacity is unknown. The collector needs space before it frees any, so
     /// a round must not wait until the disk is full.
-    pub(super) fn is_disk_tight<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+    pub(super) fn is_disk_tight(&self, turn: &Turn, state: &State) -> bool {
         let log = &state.backend.log;
         let needed = log.size_on_disk() + log.dead_bytes() + turn.config.revlog_segment_bytes;
         self.capacity.is_some_and(|capacity| needed > capacity)
     }
 
     /// Whether the disk or the quota leaves little room for dead space.
-    pub(super) fn is_tight<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+    pub(super) fn is_tight(&self, turn: &Turn, state: &State) -> bool {
         self.is_disk_tight(turn, state) || exceeds_percent(turn, state, TIGHT_QUOTA_PERCENT)
     }
 
     /// The largest size of a temporary file that leaves space for a segment of the store and of the
     /// WAL. `u64::MAX` if the disk's capacity is unknown.
-    pub(crate) fn spare_bytes<R: Reader>(&self, turn: &Turn, state: &State<R>) -> u64 {
+    pub(crate) fn spare_bytes(&self, turn: &Turn, state: &State) -> u64 {
         let segments = turn.config.revlog_segment_bytes + turn.config.wal_segment_bytes;
         let needed = || state.backend.log.size_on_disk() + segments;
         self.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(needed()))
     }
 
     /// Queues a Defragment call. It gets its response when all dead space has been reclaimed.
-    pub(crate) fn enqueue_defragment<R: Reader>(
+    pub(crate) fn enqueue_defragment(
         &mut self,
         turn: &mut Turn,
-        state: &mut State<R>,
+        state: &mut State,
         call_id: CallId,
     ) {
         turn.info("defragmenting", size_log_fields(turn, state));
@@ -139,7 +139,7 @@ impl SpaceReclaimer {
     }
 
     /// Number of leading `callers` whose compactions have ended.
-    fn ready_count<R: Reader>(&self, state: &State<R>) -> usize {
+    fn ready_count(&self, state: &State) -> usize {
         // Without a pending compaction, `i64::MAX` makes every caller ready.
         let next = state.store.next_compaction().unwrap_or(i64::MAX);
         self.callers.iter().take_while(|(_, compacted)| *compacted < next).count()
@@ -158,11 +158,11 @@ impl SpaceReclaimer {
     /// Starts a round or advances it. Returns whether the collector should run. `is_saving` is true
     /// while a checkpoint is in flight, `is_removing` if a compaction goes first, and `is_short` if
     /// the disk was full recently.
-    pub(super) fn step<R: Reader>(
+    pub(super) fn step(
         &mut self,
         turn: &Turn,
         work: &mut WriteQueues,
-        state: &mut State<R>,
+        state: &mut State,
         is_saving: bool,
         is_removing: bool,
         is_short: bool,
@@ -199,11 +199,7 @@ impl SpaceReclaimer {
 
     /// Ends the round, because the collector found nothing more to do. Returns `false` if there was
     /// no round, or if a copy did not fit on the disk.
-    pub(super) fn on_collector_idle<R: Reader>(
-        &mut self,
-        turn: &mut Turn,
-        state: &mut State<R>,
-    ) -> bool {
+    pub(super) fn on_collector_idle(&mut self, turn: &mut Turn, state: &mut State) -> bool {
         if self.stage != ReclaimStage::Collecting {
             return false;
         }
@@ -229,7 +225,7 @@ impl SpaceReclaimer {
 
     /// Whether the next compaction must wait for a round: a Defragment call is ready for one, much
     /// space is dead, or space is tight.
-    pub(super) fn is_overdue<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+    pub(super) fn is_overdue(&self, turn: &Turn, state: &State) -> bool {
         if self.ready_count(state) > 0 {
             return true;
         }
@@ -250,7 +246,7 @@ impl SpaceReclaimer {
     }
 
     /// Whether a round should start. `is_short` is true if the disk was full recently.
-    fn should_reclaim<R: Reader>(&self, turn: &Turn, state: &State<R>, is_short: bool) -> bool {
+    fn should_reclaim(&self, turn: &Turn, state: &State, is_short: bool) -> bool {
         if state.applied == Index::ZERO {
             return false;
         }
@@ -280,12 +276,12 @@ impl SpaceReclaimer {
 }
 
 /// Whether the files take so much of the quota that their growth would soon raise alerts.
-pub(super) fn is_large_for_quota<R: Reader>(turn: &Turn, state: &State<R>) -> bool {
+pub(super) fn is_large_for_quota(turn: &Turn, state: &State) -> bool {
     exceeds_percent(turn, state, EAGER_QUOTA_PERCENT)
 }
 
 /// Whether the files take more than this percentage of the quota.
-fn exceeds_percent<R: Reader>(turn: &Turn, state: &State<R>, percent: u64) -> bool {
+fn exceeds_percent(turn: &Turn, state: &State, percent: u64) -> bool {
     let size = state.backend.log.size_on_disk();
 
     turn.config.quota().is_some_and(|quota| size > quota / 100 * percent)
@@ -300,7 +296,7 @@ fn no_space_error(turn: &Turn) -> Error {
     ))
 }
 
-fn size_log_fields<R: Reader>(turn: &Turn, state: &State<R>) -> Vec<(&'static str, String)> {
+fn size_log_fields(turn: &Turn, state: &State) -> Vec<(&'static str, String)> {
     let (on_disk, in_use) = state.db_bytes();
     vec![
         ("path", turn.config.rev_dir.to_string()),

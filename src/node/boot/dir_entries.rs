@@ -15,18 +15,18 @@ const IMAGE_PREFIX: &str = "image-";
 const UNKNOWN_LISTED_MAX: usize = 20;
 
 /// Whether `path` is a directory: its parent lists it, but it has no file length.
-pub(super) fn is_directory(disk: &impl DiskRead, path: &FileName) -> Result<bool, DiskError> {
+pub(super) fn is_directory(disk: &dyn DiskRead, path: &FileName) -> Result<bool, DiskError> {
     let is_listed = disk.list(&path.parent())?.iter().any(|name| name == path.base());
     Ok(is_listed && disk.len(path)?.is_none())
 }
 
 /// Entries of `dir`. A file, or a directory that is absent, has none.
-fn list(disk: &impl DiskRead, dir: &FileName) -> Result<Vec<String>, DiskError> {
+fn list(disk: &dyn DiskRead, dir: &FileName) -> Result<Vec<String>, DiskError> {
     if disk.len(dir)?.is_some() { Ok(Vec::new()) } else { disk.list(dir) }
 }
 
 /// Checks that the directories can be listed and that their entries are accessible.
-pub(super) fn check_access(disk: &impl DiskRead, config: &Config) -> Result<(), DiskError> {
+pub(super) fn check_access(disk: &dyn DiskRead, config: &Config) -> Result<(), DiskError> {
     for dir in [&config.wal_dir, &config.rev_dir, &config.snap_dir] {
         for name in disk.list(dir)? {
             disk.len(&dir.join(&name))?;
@@ -39,7 +39,7 @@ pub(super) fn check_access(disk: &impl DiskRead, config: &Config) -> Result<(), 
 /// directory that older versions had in place of `snap/db`, a member directory at the wrong
 /// depth, or what a restore had written when it was killed.
 pub(super) fn find_misplaced(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     config: &Config,
     has_wal: bool,
 ) -> Result<Option<FileName>, DiskError> {
@@ -74,7 +74,7 @@ pub(super) fn find_misplaced(
 
 /// Finds a file outside the store and the WAL that only a member with a WAL would have written.
 pub(super) fn find_member_file(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     config: &Config,
 ) -> Result<Option<FileName>, DiskError> {
     let identity = config.rev_dir.join(identity::FILE);
@@ -108,7 +108,7 @@ pub(super) fn find_member_file(
 
 /// Whether the store was imported from `snap/db`. Up to version 0.2.0, only the renamed database
 /// shows that, and some versions give the placeholder the same name.
-pub(super) fn was_imported(disk: &impl DiskRead, config: &Config) -> Result<bool, DiskError> {
+pub(super) fn was_imported(disk: &dyn DiskRead, config: &Config) -> Result<bool, DiskError> {
     let is_database = |name: &String| {
         name.starts_with(TAKEN_OVER_DB_PREFIX)
             && placeholder::is_placeholder(disk, &config.snap_dir.join(name)) != Ok(true)
@@ -130,7 +130,7 @@ pub(super) fn is_temporary(name: &str) -> bool {
 
 /// Lists entries that neither Norn nor etcd wrote. Startup logs them and leaves them alone.
 pub(super) fn find_unknown(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     config: &Config,
 ) -> Result<Vec<FileName>, DiskError> {
     let mut unknown = Vec::new();

@@ -30,9 +30,9 @@ impl Survivor<'_> {
     ///
     /// All entries count as committed: this member cannot know which of the last ones were
     /// acknowledged, and no acknowledged entry may be lost.
-    pub(super) fn force_new_cluster<D: Disk>(
+    pub(super) fn force_new_cluster(
         mut self,
-        disk: &mut D,
+        disk: &mut dyn Disk,
         wal: &mut Wal,
         config: &Config,
     ) -> Result<(WalHardState, Vec<Note>), BootError> {

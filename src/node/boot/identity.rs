@@ -38,10 +38,7 @@ pub(super) struct Identity {
 }
 
 /// Creates the identity at the first start, when a node bootstraps a cluster or joins one.
-pub(super) fn create_identity<D: Disk>(
-    disk: &mut D,
-    config: &Config,
-) -> Result<Identity, BootError> {
+pub(super) fn create_identity(disk: &mut dyn Disk, config: &Config) -> Result<Identity, BootError> {
     let (id, cluster_id, peers) = match &config.start {
         Start::New { members, .. } => {
             let own =
@@ -108,8 +105,8 @@ pub(super) struct OpenWal {
 
 /// Restores the identity of a member that has run before. Its store has applied the entry `applied`
 /// and has these members.
-pub(super) fn restart<D: Disk>(
-    disk: &mut D,
+pub(super) fn restart(
+    disk: &mut dyn Disk,
     config: &Config,
     open: OpenWal,
     applied: u64,
@@ -194,7 +191,7 @@ pub(super) fn restart<D: Disk>(
 
 /// The terms of the committed entries that a directory still shows, although it cannot be opened:
 /// one record for each run of entries without a gap.
-pub fn salvage_terms(disk: &impl DiskRead, config: &Config) -> Vec<Terms> {
+pub fn salvage_terms(disk: &dyn DiskRead, config: &Config) -> Vec<Terms> {
     let names = disk.list(&config.snap_dir).unwrap_or_default();
     let newest = names.iter().filter_map(|name| SnapName::parse(name)).max();
 
@@ -221,8 +218,8 @@ pub fn salvage_terms(disk: &impl DiskRead, config: &Config) -> Vec<Terms> {
 
 /// Reads a snapshot file. `None` if it is missing or corrupt. The WAL's snapshot record has the
 /// member ids too.
-pub(super) fn read_snapshot<D: DiskRead>(
-    disk: &D,
+pub(super) fn read_snapshot(
+    disk: &dyn DiskRead,
     file: &FileName,
 ) -> Result<Option<Snapshot>, BootError> {
     let Some(len) = disk.len(file)? else { return Ok(None) };

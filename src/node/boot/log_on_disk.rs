@@ -2,13 +2,13 @@
 
 use norn_knobs::sometimes;
 use norn_raft::Index;
+use norn_storage::DiskReader;
 use norn_storage::wal::{InspectedWal, Wal, WalError, WalPosition, WalSnapshot};
 
 use super::plan::{CandidateState, Owner, WalFit};
 use super::refusal::inaccessible;
 use super::replay_check::{self, Checkpoint};
 use super::{dir_entries, identity};
-use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::log::BOOTSTRAP_TERM;
@@ -25,8 +25,8 @@ pub(super) struct LogOnDisk {
 
 impl LogOnDisk {
     /// Reads the WAL from its newest snapshot that is not above `index`.
-    pub(super) fn read<R: Reader>(
-        reader: &R,
+    pub(super) fn read(
+        reader: &DiskReader,
         config: &Config,
         index: u64,
     ) -> Result<LogOnDisk, WalError> {
@@ -73,9 +73,9 @@ impl LogOnDisk {
 
     /// The empty state as a candidate, for a member that Norn has run. It is absent after an
     /// import, because the WAL may lack the imported data.
-    pub(super) fn empty_state<R: Reader>(
+    pub(super) fn empty_state(
         &self,
-        reader: &R,
+        reader: &DiskReader,
         config: &Config,
     ) -> Result<CandidateState, BootError> {
         if dir_entries::was_imported(reader, config)? {
@@ -87,9 +87,9 @@ impl LogOnDisk {
     /// Judges a state as the start of a rebuild, without writing. The state has applied the entry
     /// `index` and has these members. It counts as damaged if a replay of the WAL cannot be shown
     /// to yield the right members.
-    pub(super) fn rebuild_from<R: Reader>(
+    pub(super) fn rebuild_from(
         &self,
-        reader: &R,
+        reader: &DiskReader,
         config: &Config,
         index: u64,
         members: &Members,
@@ -111,9 +111,9 @@ impl LogOnDisk {
 
     /// How a state that has applied the entry `index` relates to this log, which was read from its
     /// newest snapshot.
-    pub(super) fn fit<R: Reader>(
+    pub(super) fn fit(
         &self,
-        reader: &R,
+        reader: &DiskReader,
         config: &Config,
         index: u64,
     ) -> Result<WalFit, BootError> {

@@ -2,11 +2,11 @@
 
 use norn_raft::NodeId;
 use norn_storage::snap_file::SnapName;
+use norn_storage::{DiskRead as _, DiskReader};
 
 use super::identity::read_snapshot;
 use super::log_on_disk::LogOnDisk;
 use super::takeover::read_recorded_membership;
-use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::log::BOOTSTRAP_TERM;
@@ -22,8 +22,8 @@ pub(super) enum StoreFinding {
 }
 
 /// Whether the database belongs to the member of this WAL.
-pub(super) fn is_own<R: Reader>(
-    reader: &R,
+pub(super) fn is_own(
+    reader: &DiskReader,
     config: &Config,
     log: &LogOnDisk,
     database: &DatabaseSummary,

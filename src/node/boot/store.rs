@@ -8,11 +8,10 @@ use norn_storage::identity::{self, Identity};
 use norn_storage::revlog::{InspectedLog, RevisionLog};
 use norn_storage::scrub::ScrubTarget;
 use norn_storage::snap_file::SnapName;
-use norn_storage::{Disk, DiskError, DiskOp, FileName, quarantine};
+use norn_storage::{Disk, DiskError, DiskOp, DiskReader, FileName, quarantine};
 
 use super::dir_entries;
 use super::plan::{CandidateState, CandidateStates};
-use crate::Reader;
 use crate::config::Config;
 use crate::config::layout::{TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX};
 use crate::error::boot::BootError;
@@ -26,17 +25,17 @@ use crate::state::restored::RestoredState;
 const IMPORTED_NOTE: &str = "imported etcd's database; the old file can be removed";
 
 /// The files of a starting member, and the warnings to log about them.
-pub(super) struct BootFiles<'a, D, R> {
-    pub(super) disk: &'a mut D,
-    pub(super) reader: &'a R,
+pub(super) struct BootFiles<'a> {
+    pub(super) disk: &'a mut dyn Disk,
+    pub(super) reader: &'a DiskReader,
     pub(super) config: &'a Config,
     pub(super) notes: Vec<Note>,
 }
 
 /// The revision log and the in-memory state restored from it.
-pub(super) type Store<R> = (RevisionLog<R>, RestoredState);
+pub(super) type Store = (RevisionLog, RestoredState);
 
-impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
+impl BootFiles<'_> {
     /// Creates the directories, and removes unfinished files. `is_installing` is true if a crash
     /// has interrupted the installation of a snapshot, so that `rev.next` and `rev.old` are its
     /// leftovers. Otherwise they may be an operator's copies.
@@ -104,7 +103,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     }
 
     /// Opens the store that startup inspected.
-    pub(super) fn open(&mut self, store: InspectedLog<R>) -> Result<RevisionLog<R>, BootError> {
+    pub(super) fn open(&mut self, store: InspectedLog) -> Result<RevisionLog, BootError> {
         let cut = store.recovered().truncation.clone();
         let (log, kept) = store.open(self.disk, Some(&self.config.quarantine_dir()))?;
 
@@ -125,7 +124,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     }
 
     /// Opens the empty store of an interrupted first start, or creates one.
-    pub(super) fn open_or_create(&mut self) -> Result<Store<R>, BootError> {
+    pub(super) fn open_or_create(&mut self) -> Result<Store, BootError> {
         let dir = self.config.rev_dir.clone();
         let options = self.config.revlog_options();
         let Some(store) = InspectedLog::read(self.disk, self.reader.clone(), dir, options)? else {
@@ -137,7 +136,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     }
 
     /// Creates an empty store. There must be none.
-    pub(super) fn create(&mut self) -> Result<Store<R>, BootError> {
+    pub(super) fn create(&mut self) -> Result<Store, BootError> {
         let rev_dir = &self.config.rev_dir;
         make_dir(self.disk, rev_dir)?;
 
@@ -204,7 +203,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         &mut self,
         file: &FileName,
         recorded: &RecordedMembership,
-    ) -> Result<Store<R>, BootError> {
+    ) -> Result<Store, BootError> {
         make_dir(self.disk, &self.config.rev_dir)?;
         let (log, corrections) = import(self.disk, self.reader, self.config, file, recorded)?;
         self.notes.extend(corrections);
@@ -217,7 +216,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     pub(super) fn finish(
         &mut self,
         states: &CandidateStates,
-        store: &RevisionLog<R>,
+        store: &RevisionLog,
     ) -> Result<Option<FileName>, BootError> {
         let config = self.config;
         let mut retired = None;
@@ -334,7 +333,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
 }
 
 /// Makes a directory, and syncs its name and those of its parents, so that they survive a crash.
-fn make_dir<D: Disk>(disk: &mut D, dir: &FileName) -> Result<(), DiskError> {
+fn make_dir(disk: &mut dyn Disk, dir: &FileName) -> Result<(), DiskError> {
     disk.execute(&DiskOp::MakeDir { dir: dir.clone() })?;
     let mut dir = dir.clone();
     while !dir.as_str().is_empty() {

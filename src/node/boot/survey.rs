@@ -7,14 +7,13 @@ use norn_storage::identity::Identity;
 use norn_storage::revlog::{InspectedLog, RevLogError, Table};
 use norn_storage::scrub::ScrubError;
 use norn_storage::wal::{Wal, WalError};
-use norn_storage::{DiskError, FileName, REMEDY, placeholder};
+use norn_storage::{DiskError, DiskRead as _, DiskReader, FileName, REMEDY, placeholder};
 
 use super::dir_entries;
 use super::log_on_disk::LogOnDisk;
 use super::ownership::{self, StoreFinding};
 use super::plan::{CandidateState, CandidateStates, Findings, Owner, WalFinding, WalFit};
 use super::refusal::inaccessible;
-use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::snapshot::continuity::CONTRADICTED;
@@ -24,12 +23,12 @@ use crate::snapshot::validation::DatabaseSummary;
 use crate::state::restored::RestoredState;
 
 /// The findings, and the data read for them, kept to avoid reading it again.
-pub(super) struct Survey<R> {
+pub(super) struct Survey {
     pub(super) findings: Findings,
     /// The WAL, if it is intact.
     pub(super) log: Option<LogOnDisk>,
     /// The store, if it is intact.
-    pub(super) store: Option<(InspectedLog<R>, RestoredState)>,
+    pub(super) store: Option<(InspectedLog, RestoredState)>,
     /// The fetched database, if it is intact.
     pub(super) fetched: Option<DatabaseSummary>,
     /// Whether the last run found damage in the store, and ended for a repair.
@@ -40,7 +39,7 @@ pub(super) struct Survey<R> {
 ///
 /// # Errors
 /// A file is inaccessible, or the store is intact but incompatible with this version.
-pub(super) fn survey<R: Reader>(reader: &R, config: &Config) -> Result<Survey<R>, BootError> {
+pub(super) fn survey(reader: &DiskReader, config: &Config) -> Result<Survey, BootError> {
     let has_wal = match Wal::exists(reader, &config.wal_dir) {
         Err(WalError::Disk(error)) => return Err(inaccessible(&error)),
         other => other?,
@@ -66,8 +65,8 @@ pub(super) fn survey<R: Reader>(reader: &R, config: &Config) -> Result<Survey<R>
 
 /// Reads the WAL and checks it against the store's identity file. The log is returned only if it is
 /// intact. Damage is a finding, and only an inaccessible file is an error.
-fn read_wal<R: Reader>(
-    reader: &R,
+fn read_wal(
+    reader: &DiskReader,
     config: &Config,
 ) -> Result<(WalFinding, Option<LogOnDisk>), DiskError> {
     let damaged = |error| match error {
@@ -107,7 +106,7 @@ fn read_wal<R: Reader>(
 
 /// Finds a file that shows that a member has run here. The empty store or empty etcd database of a
 /// first start that was interrupted before it had a WAL does not count.
-fn evidence_of_wal<R: Reader>(reader: &R, config: &Config) -> Result<Option<FileName>, BootError> {
+fn evidence_of_wal(reader: &DiskReader, config: &Config) -> Result<Option<FileName>, BootError> {
     let dir = config.rev_dir.clone();
     match InspectedLog::read(reader, reader.clone(), dir, config.revlog_options()) {
         Err(RevLogError::Disk(error)) if !error.is_media_error() => {
@@ -131,16 +130,16 @@ fn evidence_of_wal<R: Reader>(reader: &R, config: &Config) -> Result<Option<File
     Ok((!is_empty).then_some(db))
 }
 
-fn has_content<R: Reader>(store: &InspectedLog<R>) -> bool {
+fn has_content(store: &InspectedLog) -> bool {
     store.log().last_main() > 0 || store.log().table(Table::Lease).iter().next().is_some()
 }
 
-impl<R: Reader> Survey<R> {
+impl Survey {
     /// Judges each state that the member could resume from against `log`, and records the results
     /// in this survey.
     fn read_states(
         &mut self,
-        reader: &R,
+        reader: &DiskReader,
         config: &Config,
         log: &LogOnDisk,
     ) -> Result<(), BootError> {
@@ -215,7 +214,7 @@ impl<R: Reader> Survey<R> {
     /// such a database the member starts on its store, because the cluster may need its vote.
     fn is_store_rejected(
         &mut self,
-        reader: &R,
+        reader: &DiskReader,
         config: &Config,
         log: &LogOnDisk,
     ) -> Result<bool, BootError> {
@@ -230,7 +229,7 @@ impl<R: Reader> Survey<R> {
     /// Judges the revision log as a candidate, and keeps it in `self.store` if it is readable.
     fn read_store(
         &mut self,
-        reader: &R,
+        reader: &DiskReader,
         config: &Config,
         log: &LogOnDisk,
     ) -> Result<CandidateState, BootError> {
@@ -287,7 +286,7 @@ impl<R: Reader> Survey<R> {
     /// Judges the database fetched from a peer, and keeps its summary in `self.fetched`.
     fn read_fetched(
         &mut self,
-        reader: &R,
+        reader: &DiskReader,
         config: &Config,
         log: &LogOnDisk,
     ) -> Result<CandidateState, BootError> {
@@ -314,10 +313,7 @@ fn media_error_as<T>(value: T, error: &DiskError) -> Result<T, BootError> {
 }
 
 /// Checks a whole database. `None` if there is no such file. The error names the file.
-fn read_database<R: Reader>(
-    reader: &R,
-    file: &FileName,
-) -> Option<Result<DatabaseSummary, String>> {
+fn read_database(reader: &DiskReader, file: &FileName) -> Option<Result<DatabaseSummary, String>> {
     if reader.len(file) == Ok(None) {
         return None;
     }
@@ -325,8 +321,8 @@ fn read_database<R: Reader>(
 }
 
 /// Like [`read_database`], for what a leader has sent with the snapshot of the entry `index`.
-fn read_received<R: Reader>(
-    reader: &R,
+fn read_received(
+    reader: &DiskReader,
     config: &Config,
     index: u64,
 ) -> Option<Result<DatabaseSummary, String>> {

@@ -12,8 +12,8 @@ use crate::error::boot::BootError;
 use crate::members::recorded::RecordedMembership;
 
 /// Reads the snapshot at the start of `log`, and its entries up to `applied`.
-pub(super) fn read_recorded_membership<D: DiskRead>(
-    disk: &D,
+pub(super) fn read_recorded_membership(
+    disk: &dyn DiskRead,
     config: &Config,
     log: &LogOnDisk,
     applied: u64,

@@ -5,13 +5,12 @@ use norn_storage::{Disk, DiskOp, quarantine};
 
 use super::Inspection;
 use super::plan::{BootPlan, StateSource};
-use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::log::BOOTSTRAP_TERM;
 use crate::snapshot::import::execute_ops;
 
-impl<R: Reader> Inspection<R> {
+impl Inspection {
     /// Whether the first start ended before the member had written an entry or a vote.
     pub fn is_blank(&self) -> bool {
         let state = self.survey.log.as_ref().and_then(|log| log.wal.replay().state);
@@ -37,7 +36,7 @@ impl<R: Reader> Inspection<R> {
     /// The disk fails.
     pub fn quarantine_if_unused(
         self,
-        disk: &mut impl Disk,
+        disk: &mut dyn Disk,
         config: &Config,
     ) -> Result<(), BootError> {
         let mut segments = disk.list(&config.wal_dir)?;

@@ -13,7 +13,7 @@ use crate::ids::CallId;
 use crate::method::Method;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::{Error, Reader, Time};
+use crate::{Error, Time};
 
 /// A call whose auth token comes from the entry `index`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,10 +36,10 @@ pub(crate) struct CallsAwaitingToken {
 
 impl CallsAwaitingToken {
     /// Defers the call if its token is not known yet. Returns whether it was deferred.
-    pub(crate) fn defer_if_token_is_unknown<R: Reader>(
+    pub(crate) fn defer_if_token_is_unknown(
         &mut self,
         turn: &mut Turn,
-        state: &State<R>,
+        state: &State,
         call_id: CallId,
         method: Method,
         body: &Bytes,

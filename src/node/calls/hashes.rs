@@ -15,7 +15,7 @@ use crate::ids::CallId;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::Dispatch;
-use crate::{Error, Reader, Time};
+use crate::{Error, Time};
 
 /// Maximum number of queued hash calls; further ones are rejected. Each may take seconds, and no
 /// operator compares more members at once.
@@ -80,9 +80,9 @@ impl HashQueue {
 
     /// Handles a HashKV call: responds at once if the store knows the hash, and otherwise queues
     /// the call.
-    pub(crate) fn hash_kv<R: Reader>(
+    pub(crate) fn hash_kv(
         &mut self,
-        state: &State<R>,
+        state: &State,
         call_id: CallId,
         body: Bytes,
     ) -> Result<Dispatch, Error> {
@@ -115,7 +115,7 @@ impl HashQueue {
     }
 
     /// Hashes the next records for the oldest call, and responds if its hash is complete.
-    pub(crate) fn step<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) {
+    pub(crate) fn step(&mut self, turn: &mut Turn, state: &State) {
         let Some(mut running) = self.running.take().or_else(|| self.start_next(turn, state)) else {
             return;
         };
@@ -142,7 +142,7 @@ impl HashQueue {
 
     /// Starts the next hash that must be computed. Earlier calls whose hash is already known get
     /// their response.
-    fn start_next<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) -> Option<RunningHash> {
+    fn start_next(&mut self, turn: &mut Turn, state: &State) -> Option<RunningHash> {
         debug_assert!(self.running.is_none(), "two hashes run at once");
 
         while let Some((call_id, target)) = self.waiting.pop_front() {

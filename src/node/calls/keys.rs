@@ -7,6 +7,7 @@ use norn_proto::etcdserverpb as pb;
 use super::key_limits::KeyLimits;
 use super::quota::check_quota;
 use super::{Calls, responses};
+use crate::Error;
 use crate::command::Command;
 use crate::command::cost::{put_cost, txn_cost};
 use crate::encoding::convert::{self, decode};
@@ -16,12 +17,11 @@ use crate::large_reads::{LargeReads, UndecidedTxn, put_would_block, txn_would_bl
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, ReadKind};
-use crate::{Error, Reader};
 
 /// Serves a serializable range now. A linearizable range first waits for a read index.
-pub(crate) fn range<R: Reader>(
+pub(crate) fn range(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     large_reads: &mut LargeReads,
     call_id: CallId,
     body: Bytes,
@@ -38,9 +38,9 @@ pub(crate) fn range<R: Reader>(
 
 /// Checks a put against the quota and the key limits, and returns it as a proposal. A put that
 /// needs a value from the disk first waits for the prefetch.
-pub(crate) fn put<R: Reader>(
+pub(crate) fn put(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     calls: &mut Calls,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
@@ -77,9 +77,9 @@ pub(crate) fn delete(body: Bytes) -> Result<Dispatch, Error> {
 
 /// Checks a transaction and routes it. It is proposed if it can write, waits for a read index if it
 /// is a linearizable read, and is otherwise served now.
-pub(crate) fn txn<R: Reader>(
+pub(crate) fn txn(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     calls: &mut Calls,
     large_reads: &mut LargeReads,
     call_id: CallId,
@@ -114,9 +114,9 @@ pub(crate) fn txn<R: Reader>(
 
 /// Checks the puts that a transaction would run in the present state. A conditional update of a key
 /// that was deleted meanwhile must fail by its comparison, and not by a limit.
-fn check_key_limits<R: Reader>(
+fn check_key_limits(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     limits: &mut KeyLimits,
     message: &pb::TxnRequest,
     request: &TxnRequest,

@@ -18,7 +18,7 @@ use crate::log::Log;
 use crate::peers::liveness::PeerLiveness;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::{Error, Reader, Time};
+use crate::{Error, Time};
 
 /// Maximum payload bytes in one proposal message; a single larger request is sent alone. A follower
 /// forwards each message to its leader unchanged.
@@ -178,11 +178,11 @@ impl Proposals {
 
 impl Proposals {
     /// Sends a request through the log; its reply comes when it is applied here.
-    pub(crate) fn propose<R: Reader>(
+    pub(crate) fn propose(
         &mut self,
         turn: &mut Turn,
         log: &Log,
-        state: &mut State<R>,
+        state: &mut State,
         call_id: CallId,
         command: &Command,
     ) -> Result<(), Error> {
@@ -383,12 +383,12 @@ impl Proposals {
     }
 
     /// Fails the proposals whose deadline has passed.
-    pub(crate) fn expire<R: Reader>(
+    pub(crate) fn expire(
         &mut self,
         turn: &mut Turn,
         raft: &RawNode,
         liveness: &PeerLiveness,
-        state: &State<R>,
+        state: &State,
     ) {
         // Pop the deadlines that have passed, and those of proposals that have ended.
         let mut late = Vec::new();

@@ -5,12 +5,12 @@ use norn_proto::etcdserverpb::alarm_request::AlarmAction;
 use norn_raft::NodeId;
 use prost::Message;
 
+use crate::Error;
 use crate::calls::Proposals;
 use crate::command::Command;
 use crate::state::State;
 use crate::state::alarms::AlarmCause;
 use crate::turn::Turn;
-use crate::{Error, Reader};
 
 /// Maximum number of unused bytes on disk that count against the quota. Further unused bytes do not
 /// count: they will be reclaimed, as etcd would reuse its free pages.
@@ -24,9 +24,9 @@ const OVERSHOOT_FACTOR: u64 = 2;
 ///
 /// A replay is not checked. The quota may have changed since, and a store that is being rebuilt
 /// holds history that compactions have not removed yet.
-pub(crate) fn raise_alarm_if_over_quota<R: Reader>(
+pub(crate) fn raise_alarm_if_over_quota(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     proposals: &mut Proposals,
     cost: u64,
 ) {
@@ -37,9 +37,9 @@ pub(crate) fn raise_alarm_if_over_quota<R: Reader>(
 }
 
 /// Rejects a request that exceeds the quota, and raises the NOSPACE alarm.
-pub(crate) fn check_quota<R: Reader>(
+pub(crate) fn check_quota(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     proposals: &mut Proposals,
     cost: u64,
 ) -> Result<(), Error> {
@@ -53,7 +53,7 @@ pub(crate) fn check_quota<R: Reader>(
 
 /// Whether the store would reach its quota with `cost` more bytes. What a running compaction has
 /// yet to remove still counts.
-pub(crate) fn is_quota_used_up<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
+pub(crate) fn is_quota_used_up(turn: &Turn, state: &State, cost: u64) -> bool {
     let Some(quota) = turn.config.quota() else { return false };
     let (on_disk, in_use) = state.db_bytes();
 
@@ -62,14 +62,14 @@ pub(crate) fn is_quota_used_up<R: Reader>(turn: &Turn, state: &State<R>, cost: u
 
 /// Whether the data has grown halfway from the quota to `OVERSHOOT_FACTOR` times the quota. A
 /// compaction must then stop waiting for readers, in order to end before writes are refused.
-pub(crate) fn is_overshoot_half_used<R: Reader>(turn: &Turn, state: &State<R>) -> bool {
+pub(crate) fn is_overshoot_half_used(turn: &Turn, state: &State) -> bool {
     let halfway = |quota: u64| quota.saturating_mul(OVERSHOOT_FACTOR + 1) / 2;
     turn.config.quota().is_some_and(|quota| state.backend.log.size_in_use() >= halfway(quota))
 }
 
 /// Whether a request of this cost may run. A compaction may have waited for a reader, where etcd's
 /// would have ended, so no alarm is raised before the compaction's result is known.
-fn fits_quota<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
+fn fits_quota(turn: &Turn, state: &State, cost: u64) -> bool {
     let Some(quota) = turn.config.quota() else { return true };
     let log = &state.backend.log;
     cost == 0
@@ -81,9 +81,9 @@ fn fits_quota<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
 
 /// Proposes the NOSPACE alarm for a member, unless that member has the alarm already or another
 /// alarm proposal is pending.
-pub(crate) fn raise_no_space<R: Reader>(
+pub(crate) fn raise_no_space(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     proposals: &mut Proposals,
     member: NodeId,
     cause: AlarmCause,
@@ -100,9 +100,9 @@ pub(crate) fn raise_no_space<R: Reader>(
 }
 
 /// Proposes to disarm the NOSPACE alarm of a member, unless an alarm proposal is pending.
-pub(crate) fn disarm_no_space<R: Reader>(
+pub(crate) fn disarm_no_space(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     proposals: &mut Proposals,
     member: NodeId,
 ) {
@@ -115,13 +115,13 @@ pub(crate) fn disarm_no_space<R: Reader>(
     propose_alarm(turn, state, proposals, member, AlarmAction::Deactivate, AlarmCause::default());
 }
 
-fn is_alarm_proposed<R: Reader>(state: &State<R>, proposals: &Proposals) -> bool {
+fn is_alarm_proposed(state: &State, proposals: &Proposals) -> bool {
     state.alarms.proposed.is_some_and(|id| proposals.contains(id))
 }
 
-fn propose_alarm<R: Reader>(
+fn propose_alarm(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     proposals: &mut Proposals,
     member: NodeId,
     action: AlarmAction,

@@ -3,19 +3,19 @@
 
 use norn_mvcc::{CompareScan, OpResult, RangeRequest, RangeResult, TxnRequest, TxnResult};
 
+use crate::Error;
 use crate::backend::{BackendError, ReadView};
 use crate::ids::CallId;
 use crate::large_reads::{LargeReads, Layout, Read, UndecidedTxn, read_layout, read_range};
 use crate::turn::Turn;
 use crate::turn::counters::OpCounts;
 use crate::turn::dispatch::Dispatch;
-use crate::{Error, Reader};
 
 /// Serves a range. A small response is read and returned now. One that is large or would block on
 /// the disk is left for the host to read between turns, and the result is `Dispatch::Deferred`.
-pub(crate) fn serve_range<R: Reader>(
+pub(crate) fn serve_range(
     turn: &mut Turn,
-    view: &ReadView<'_, R>,
+    view: &ReadView<'_>,
     large_reads: &mut LargeReads,
     call_id: CallId,
     request: &RangeRequest,
@@ -31,9 +31,9 @@ pub(crate) fn serve_range<R: Reader>(
 
 /// Serves a read-only transaction. As in `serve_range`, a large response is left for the host to
 /// read between turns. So are large comparisons.
-pub(crate) fn serve_txn<R: Reader>(
+pub(crate) fn serve_txn(
     turn: &mut Turn,
-    view: &ReadView<'_, R>,
+    view: &ReadView<'_>,
     large_reads: &mut LargeReads,
     call_id: CallId,
     request: &TxnRequest,
@@ -64,8 +64,8 @@ pub(crate) fn serve_txn<R: Reader>(
 }
 
 /// The response of a read-only transaction after this outcome of its comparisons.
-fn branch_layout<R: Reader>(
-    view: &ReadView<'_, R>,
+fn branch_layout(
+    view: &ReadView<'_>,
     request: &TxnRequest,
     succeeded: bool,
 ) -> Result<Layout, Error> {
@@ -86,9 +86,9 @@ fn branch_layout<R: Reader>(
 
 /// Responds to a write that was just applied. As in `serve_range`, a large response is left for the
 /// host to read between turns.
-pub(crate) fn respond_to_write<R: Reader>(
+pub(crate) fn respond_to_write(
     turn: &mut Turn,
-    view: &ReadView<'_, R>,
+    view: &ReadView<'_>,
     large_reads: &mut LargeReads,
     call_id: CallId,
     layout: Layout,

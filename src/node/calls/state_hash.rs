@@ -11,7 +11,7 @@ use norn_storage::revlog::{Rows, Table};
 use crate::auth::FIRST_REVISION;
 use crate::backend::Backend;
 use crate::state::buckets::{KEY_BUCKET, bucket_name};
-use crate::{Error, ORIGINAL_VERSION_KEY, Reader};
+use crate::{Error, ORIGINAL_VERSION_KEY};
 
 const TABLES_BEFORE_KEYS: [Table; 5] =
     [Table::Alarm, Table::Auth, Table::AuthRoles, Table::AuthUsers, Table::Cluster];
@@ -37,7 +37,7 @@ pub(super) struct StateHash {
 }
 
 impl StateHash {
-    pub(super) fn begin<R: Reader>(backend: &Backend<R>, current: i64) -> StateHash {
+    pub(super) fn begin(backend: &Backend, current: i64) -> StateHash {
         let (crc, _) = hash_tables(backend, &TABLES_BEFORE_KEYS);
         StateHash {
             crc: crc32c::crc32c_append(crc, KEY_BUCKET.as_bytes()),
@@ -50,9 +50,9 @@ impl StateHash {
     }
 
     /// Reads about `records_max` more revisions. Returns the checksum once it is complete.
-    pub(super) fn step<R: Reader>(
+    pub(super) fn step(
         &mut self,
-        backend: &Backend<R>,
+        backend: &Backend,
         records_max: usize,
     ) -> Result<Option<u32>, Error> {
         if self.next_lease.is_some() {
@@ -114,7 +114,7 @@ impl StateHash {
 
 /// Checksum of each table that depends only on the log. The keys are excluded, because each member
 /// removes compacted revisions at its own pace. So is `meta`, which records that progress.
-pub(crate) fn table_checksums<R: Reader>(backend: &Backend<R>) -> Vec<(&'static str, u32)> {
+pub(crate) fn table_checksums(backend: &Backend) -> Vec<(&'static str, u32)> {
     TABLES_BEFORE_KEYS
         .into_iter()
         .chain([Table::Lease, Table::Members, Table::MembersRemoved])
@@ -126,7 +126,7 @@ pub(crate) fn table_checksums<R: Reader>(backend: &Backend<R>) -> Vec<(&'static 
 }
 
 /// Checksum of the tables, and the number of bytes that went into it.
-fn hash_tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize) {
+fn hash_tables(backend: &Backend, tables: &[Table]) -> (u32, usize) {
     let mut crc = 0;
     let mut len = 0;
     let mut add = |bytes: &[u8]| {

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
+use crate::Error;
 use crate::config::effective_quota;
 use crate::log::Log;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::versions::SERVER_VERSION;
-use crate::{Error, Reader};
 
-pub(crate) fn status<R: Reader>(turn: &Turn, log: &Log, state: &State<R>) -> Bytes {
+pub(crate) fn status(turn: &Turn, log: &Log, state: &State) -> Bytes {
     let (db_bytes, used_bytes) = state.db_bytes();
     let mut errors = Vec::new();
     if !log.has_leader() {

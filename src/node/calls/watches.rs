@@ -5,19 +5,19 @@ use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message;
 
+use crate::Error;
 use crate::auth::Access;
 use crate::ids::StreamId;
 use crate::log::writes::WriteQueues;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::watch::watchers::{Watchers, watched_range};
-use crate::{Error, Reader};
 
 /// Creates or cancels a watcher, or requests progress. A malformed request is ignored.
-pub(crate) fn handle_watch_request<R: Reader>(
+pub(crate) fn handle_watch_request(
     turn: &mut Turn,
     work: &mut WriteQueues,
-    state: &mut State<R>,
+    state: &mut State,
     watchers: &mut Watchers,
     stream: StreamId,
     body: &Bytes,
@@ -45,9 +45,9 @@ pub(crate) fn handle_watch_request<R: Reader>(
 
 /// Checks that the stream's user may read the watched range, and records who that is. With
 /// authentication on, the stream's credentials replace those of the turn.
-fn check_watch_permission<R: Reader>(
+fn check_watch_permission(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     watchers: &mut Watchers,
     stream: StreamId,
     request: &pb::WatchCreateRequest,

@@ -47,7 +47,7 @@ impl Config {
     /// The received databases that exist, by the index of their snapshot.
     pub(crate) fn received_databases(
         &self,
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
     ) -> Result<BTreeMap<u64, FileName>, DiskError> {
         let parse_index =
             |name: &String| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();

@@ -5,10 +5,10 @@ use norn_knobs::Knob;
 use norn_mvcc::{KeyRange, RangeRequest, RangeScan};
 
 use super::layout::{Layout, PairsKind};
+use crate::Error;
 use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
 use crate::encoding::convert;
 use crate::encoding::wire::Writer;
-use crate::{Error, Reader};
 
 /// Keys that the host reads in one pass: twice kube-apiserver's page size. They take a quarter of a
 /// millisecond.
@@ -35,8 +35,8 @@ pub(crate) enum Read {
 
 /// Reads and encodes a range response. If that would block or exceed `limits`, returns the layout
 /// from which the host reads the response later.
-pub(crate) fn read_range<R: Reader>(
-    view: &ReadView<'_, R>,
+pub(crate) fn read_range(
+    view: &ReadView<'_>,
     request: &RangeRequest,
     limits: ReadLimits,
 ) -> Result<Read, Error> {
@@ -57,8 +57,8 @@ pub(crate) fn read_range<R: Reader>(
 }
 
 /// Reads the whole response within `limits`, or else returns the layout unread.
-pub(crate) fn read_layout<R: Reader>(
-    view: &ReadView<'_, R>,
+pub(crate) fn read_layout(
+    view: &ReadView<'_>,
     layout: Layout,
     limits: ReadLimits,
 ) -> Result<Read, Error> {
@@ -77,9 +77,9 @@ struct FinishedScan {
 impl Layout {
     /// Reads and encodes the whole response, unless that would block or exceed the limits. The
     /// outer error is a failure, and the inner one says why the response must be read in steps.
-    pub(super) fn read_at_once<R: Reader>(
+    pub(super) fn read_at_once(
         &self,
-        view: &ReadView<'_, R>,
+        view: &ReadView<'_>,
         limits: ReadLimits,
     ) -> Result<Result<Bytes, Unread>, Error> {
         if self.is_known_to_exceed(view, limits) {
@@ -134,7 +134,7 @@ impl Layout {
 
     /// Whether the index shows that the response has too many keys for `limits`, or probably far
     /// too many bytes, given the store's mean record size.
-    fn is_known_to_exceed<R: Reader>(&self, view: &ReadView<'_, R>, limits: ReadLimits) -> bool {
+    fn is_known_to_exceed(&self, view: &ReadView<'_>, limits: ReadLimits) -> bool {
         let mut keys = 0;
         let mut values = 0;
         for pairs in self.pairs() {

@@ -15,7 +15,7 @@ use crate::command::Command;
 use crate::config::Config;
 use crate::ids::CallId;
 use crate::method::Method;
-use crate::{Error, Reader, Time};
+use crate::{Error, Time};
 
 /// Number of keys of one comparison that are prefetched. Few compare more than one.
 const KEYS_MAX: Knob<usize> = Knob::new(1_000, 1..=8);
@@ -104,11 +104,11 @@ impl PrefetchWaits {
 
     /// Prefetches the values that a committed command needs, and records and returns whether the
     /// command must wait for them. `since` is when the command began to wait.
-    pub(crate) fn delays_apply<R: Reader>(
+    pub(crate) fn delays_apply(
         &mut self,
         now: Time,
         since: Option<Time>,
-        view: &ReadView<'_, R>,
+        view: &ReadView<'_>,
         command: &Command,
     ) -> Result<bool, Error> {
         let since = since.unwrap_or(now);
@@ -125,19 +125,13 @@ impl PrefetchWaits {
 }
 
 /// Whether a put needs a value that is not in the page cache. If so, it is prefetched.
-pub(crate) fn put_would_block<R: Reader>(
-    view: &ReadView<'_, R>,
-    put: &pb::PutRequest,
-) -> Result<bool, Error> {
+pub(crate) fn put_would_block(view: &ReadView<'_>, put: &pb::PutRequest) -> Result<bool, Error> {
     let needs_old_value = put.ignore_value || put.ignore_lease;
     Ok(needs_old_value && would_block(view, &KeyRange::Key(put.key.clone()))?)
 }
 
 /// Like [`put_would_block`], for both branches of a transaction.
-pub(crate) fn txn_would_block<R: Reader>(
-    view: &ReadView<'_, R>,
-    txn: &pb::TxnRequest,
-) -> Result<bool, Error> {
+pub(crate) fn txn_would_block(view: &ReadView<'_>, txn: &pb::TxnRequest) -> Result<bool, Error> {
     use pb::compare::CompareTarget::{Lease, Value};
     use pb::request_op::Request;
 
@@ -161,7 +155,7 @@ pub(crate) fn txn_would_block<R: Reader>(
 }
 
 /// Whether a value of the range is not in the page cache. Such values are prefetched.
-fn would_block<R: Reader>(view: &ReadView<'_, R>, range: &KeyRange) -> Result<bool, Error> {
+fn would_block(view: &ReadView<'_>, range: &KeyRange) -> Result<bool, Error> {
     let mut revisions = Vec::new();
     // Reading at `i64::MAX` yields the newest version of each key.
     view.store.index().visit_versions(range, i64::MAX, |meta| {

@@ -17,9 +17,9 @@ use norn_mvcc::{RangeScan, SortOrder, SortTarget};
 
 use super::UndecidedTxn;
 use super::layout::{Item, Layout, Pairs};
+use crate::Error;
 use crate::backend::{LimitedError, LimitedValues, ReadLimits, ReadView, Unread};
 use crate::encoding::wire::{Writer, field_bytes};
-use crate::{Error, Reader};
 
 /// Records read per step: 0.05 ms, during which all other requests wait.
 pub(super) const RECORDS_PER_STEP: Knob<usize> = Knob::new(200, 2..=10);
@@ -123,9 +123,9 @@ impl LargeRange {
 
     /// Tries to read the whole response before its first step. `None` if that exceeds `limits` or
     /// misses the page cache, and `would_block` then says which.
-    pub(crate) fn read_at_once<R: Reader>(
+    pub(crate) fn read_at_once(
         &mut self,
-        view: &ReadView<'_, R>,
+        view: &ReadView<'_>,
         limits: ReadLimits,
     ) -> Result<Option<Bytes>, Error> {
         let is_unread = self.position == 0 && matches!(self.stage, ReadStage::Preparing);
@@ -141,7 +141,7 @@ impl LargeRange {
     }
 
     /// An estimate of the memory that sorting will take until the response is complete.
-    pub(crate) fn estimate_sort_bytes<R: Reader>(&self, view: &ReadView<'_, R>) -> usize {
+    pub(crate) fn estimate_sort_bytes(&self, view: &ReadView<'_>) -> usize {
         let branches = self.undecided.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure));
         let pairs = branches.chain([&self.layout]).flat_map(Layout::pairs);
 
@@ -164,7 +164,7 @@ impl LargeRange {
     }
 
     /// Runs one bounded step. An error ends the response.
-    pub(crate) fn step<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
+    pub(crate) fn step(&mut self, view: &ReadView<'_>) -> Result<RangeStep, Error> {
         self.would_block = false;
         let step = match self.stage {
             _ if self.undecided.is_some() => self.compare(view).map(|()| RangeStep::Pending),
@@ -181,7 +181,7 @@ impl LargeRange {
     }
 
     /// Evaluates a part of the comparisons. Their outcome chooses the layout.
-    fn compare<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<(), Error> {
+    fn compare(&mut self, view: &ReadView<'_>) -> Result<(), Error> {
         let Some(txn) = &mut self.undecided else { return Ok(()) };
         let comparisons = &mut txn.comparisons;
 
@@ -203,7 +203,7 @@ impl LargeRange {
     }
 
     /// Measures short scans together, because each step costs its host a switch of threads.
-    fn measure_some<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
+    fn measure_some(&mut self, view: &ReadView<'_>) -> Result<RangeStep, Error> {
         let mut keys_left = self.records_per_step * KEYS_PER_RECORD;
 
         loop {
@@ -229,7 +229,7 @@ impl LargeRange {
     }
 
     /// Sorts or measures a part of the current scan. After the last scan, returns the length.
-    fn measure<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
+    fn measure(&mut self, view: &ReadView<'_>) -> Result<RangeStep, Error> {
         let keys = self.records_per_step * KEYS_PER_RECORD;
 
         while self.layout.0.get(self.position).is_some_and(|item| !matches!(item, Item::Pairs(_))) {
@@ -286,7 +286,7 @@ impl LargeRange {
     }
 
     /// Encodes some items: short scans together, or some pairs of a long one.
-    fn read<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
+    fn read(&mut self, view: &ReadView<'_>) -> Result<RangeStep, Error> {
         let mut writer = Writer::default();
         let mut keys_left = self.records_per_step;
 
@@ -352,7 +352,7 @@ impl LargeRange {
 
 /// What a scan takes of a step that it shares with others. That is known only for the current
 /// revision, in the order of the keys.
-fn cost_in_keys<R: Reader>(pairs: &Pairs, view: &ReadView<'_, R>) -> usize {
+fn cost_in_keys(pairs: &Pairs, view: &ReadView<'_>) -> usize {
     let request = pairs.scan.request();
     let is_current = request.revision <= 0 || request.revision == view.store.current();
 
@@ -364,9 +364,9 @@ fn cost_in_keys<R: Reader>(pairs: &Pairs, view: &ReadView<'_, R>) -> usize {
 
 /// Appends up to `records` more pairs of a scan, within [`STEP_BYTES_MAX`]. Returns whether the
 /// scan is done, or `None` if it stopped at a value that is not in the page cache.
-pub(super) fn read_step<R: Reader>(
+pub(super) fn read_step(
     scan: &mut RangeScan,
-    view: &ReadView<'_, R>,
+    view: &ReadView<'_>,
     records: usize,
     kvs: &mut Vec<Bytes>,
 ) -> Result<Option<bool>, Error> {
@@ -387,10 +387,10 @@ pub(super) fn read_step<R: Reader>(
 
 /// Repeats `step` with fewer records until their values fit into [`STEP_BYTES_MAX`]. `None` if it
 /// stopped at a value that is not in the page cache.
-fn within_step<R: Reader, T>(
-    view: &ReadView<'_, R>,
+fn within_step<T>(
+    view: &ReadView<'_>,
     mut records: usize,
-    mut step: impl FnMut(&LimitedValues<'_, R>, usize) -> Result<T, norn_mvcc::Error<LimitedError>>,
+    mut step: impl FnMut(&LimitedValues<'_>, usize) -> Result<T, norn_mvcc::Error<LimitedError>>,
 ) -> Result<Option<T>, Error> {
     debug_assert!(records > 0, "a step without a record would never end its scan");
 

@@ -7,10 +7,10 @@ use norn_mvcc::{RangeRequest, RangeScan, SortOrder, SortTarget};
 use norn_proto::etcdserverpb as pb;
 
 use super::range::{RECORDS_PER_STEP, read_step};
+use crate::Error;
 use crate::backend::ReadView;
 use crate::encoding::convert;
 use crate::encoding::wire::{Header, LengthPrefixFn};
-use crate::{Error, Reader};
 
 /// Keys of the first chunk. A small chunk doubles the keys of the next, and a large chunk halves
 /// them, as in etcd.
@@ -105,9 +105,9 @@ impl RangeStream {
 
     /// Reads a bounded number of keys into the current chunk, and returns the chunk once it is
     /// complete. An error ends the stream. `request_bytes_max` is etcd's target size of a chunk.
-    pub(crate) fn step<R: Reader>(
+    pub(crate) fn step(
         &mut self,
-        view: &ReadView<'_, R>,
+        view: &ReadView<'_>,
         request_bytes_max: usize,
     ) -> Result<StreamStep, Error> {
         if self.is_done {

@@ -20,7 +20,7 @@ use crate::state::State;
 use crate::state::lessor::{EXPIRED_MAX, RenewError};
 use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, ReadKind};
-use crate::{Error, Reader, Time};
+use crate::{Error, Time};
 
 /// Interval at which the leader scans for expired leases.
 const LEASE_SCAN_MS: u64 = 500;
@@ -56,11 +56,11 @@ impl Leases {
 
     /// Proposes revocations of expired leases, and checkpoints of long ones. Only the leader does
     /// this, and only while it can propose at once, since hundreds of leases may expire together.
-    pub(crate) fn expire<R: Reader>(
+    pub(crate) fn expire(
         &mut self,
         turn: &mut Turn,
         raft: &RawNode,
-        state: &mut State<R>,
+        state: &mut State,
         liveness: &PeerLiveness,
         proposals: &mut Proposals,
     ) {
@@ -102,10 +102,10 @@ impl Leases {
 
     /// Stops the lease timers after losing leadership, since the new leader may have renewed the
     /// leases. Queued revocations and checkpoints are dropped.
-    pub(crate) fn on_leadership_lost<R: Reader>(
+    pub(crate) fn on_leadership_lost(
         &mut self,
         turn: &mut Turn,
-        state: &mut State<R>,
+        state: &mut State,
         proposals: &mut Proposals,
     ) {
         proposals.remove_queued_internal(|command| {
@@ -128,9 +128,9 @@ impl Leases {
 }
 
 /// Prepares the proposal of a grant. If the request has the id 0, this member chooses the id.
-pub(crate) fn grant<R: Reader>(
+pub(crate) fn grant(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     proposals: &mut Proposals,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
@@ -149,10 +149,10 @@ pub(crate) fn grant<R: Reader>(
 }
 
 /// Handles a keepalive request: checks the caller's permission and renews the lease.
-pub(crate) fn keep_alive<R: Reader>(
+pub(crate) fn keep_alive(
     turn: &mut Turn,
     raft: &RawNode,
-    state: &mut State<R>,
+    state: &mut State,
     liveness: &mut PeerLiveness,
     proposals: &mut Proposals,
     body: Bytes,
@@ -180,10 +180,10 @@ pub(crate) fn keep_alive<R: Reader>(
 /// A deposed leader may keep renewing, but never for longer than its successor extends all leases.
 /// So a quorum must have confirmed the leadership recently, or after this call arrived, in which
 /// case `may_wait` is false. A leader that has stalled confirms its leadership in any case.
-pub(crate) fn renew<R: Reader>(
+pub(crate) fn renew(
     turn: &mut Turn,
     raft: &RawNode,
-    state: &mut State<R>,
+    state: &mut State,
     liveness: &mut PeerLiveness,
     proposals: &mut Proposals,
     id: LeaseId,
@@ -240,9 +240,9 @@ pub(crate) fn renew<R: Reader>(
 }
 
 /// Restarts a lease's timer and resets any checkpoint of its remaining time. Returns its TTL.
-fn extend<R: Reader>(
+fn extend(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     proposals: &mut Proposals,
     id: LeaseId,
 ) -> Result<i64, RenewError> {
@@ -254,12 +254,7 @@ fn extend<R: Reader>(
 }
 
 /// Proposes a checkpoint with a remaining TTL of 0, which restores the lease's full TTL.
-fn propose_reset<R: Reader>(
-    turn: &mut Turn,
-    state: &State<R>,
-    proposals: &mut Proposals,
-    id: LeaseId,
-) {
+fn propose_reset(turn: &mut Turn, state: &State, proposals: &mut Proposals, id: LeaseId) {
     let checkpoints = vec![pb::LeaseCheckpoint { id: id.0, remaining_ttl: 0 }];
     let reset = pb::LeaseCheckpointRequest { checkpoints };
     proposals.propose_internal(turn, &state.auth, &Command::LeaseCheckpoint(reset));
@@ -268,10 +263,10 @@ fn propose_reset<R: Reader>(
 /// Handles a LeaseTimeToLive call. The response follows a ReadIndex round, because a successor may
 /// have granted or renewed the lease. If committed entries are unapplied, the call first waits for
 /// them, with a short timeout so that the caller can retry if the disk is slow.
-pub(crate) fn time_to_live<R: Reader>(
+pub(crate) fn time_to_live(
     turn: &mut Turn,
     raft: &RawNode,
-    state: &mut State<R>,
+    state: &mut State,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
     let request: pb::LeaseTimeToLiveRequest = decode(body)?;
@@ -294,9 +289,9 @@ pub(crate) fn time_to_live<R: Reader>(
 
 /// Builds the LeaseTimeToLive response, with the lease's keys if `keys` is true. As in etcd, an
 /// unknown lease has a TTL of -1.
-pub(crate) fn time_left<R: Reader>(
+pub(crate) fn time_left(
     turn: &Turn,
-    state: &State<R>,
+    state: &State,
     LeaseId(id): LeaseId,
     keys: bool,
 ) -> Result<Dispatch, Error> {
@@ -324,11 +319,7 @@ pub(crate) fn time_left<R: Reader>(
 }
 
 /// Lists all leases. The caller must be allowed to read the keys of every lease.
-pub(crate) fn list<R: Reader>(
-    turn: &mut Turn,
-    state: &mut State<R>,
-    body: Bytes,
-) -> Result<Dispatch, Error> {
+pub(crate) fn list(turn: &mut Turn, state: &mut State, body: Bytes) -> Result<Dispatch, Error> {
     decode::<pb::LeaseLeasesRequest>(body)?;
     let caller = state.caller(turn)?;
 

@@ -6,6 +6,7 @@ use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_storage::revlog::Table;
 use prost::Message;
 
+use crate::Error;
 use crate::apply::record_changes;
 use crate::backend::Backend;
 use crate::calls::Proposals;
@@ -21,12 +22,11 @@ use crate::state::lessor::TTL_MAX;
 use crate::turn::Turn;
 use crate::turn::counters::OpCounts;
 use crate::watch::watchers::Watchers;
-use crate::{Error, Reader};
 
 /// Creates and stores a lease.
-pub(crate) fn grant<R: Reader>(
+pub(crate) fn grant(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     proposals: &mut Proposals,
     request: &pb::LeaseGrantRequest,
 ) -> Result<Bytes, Error> {
@@ -60,10 +60,10 @@ pub(crate) fn grant<R: Reader>(
 
 impl Leases {
     /// Revokes a lease, deletes its keys, and responds to renewals that came too late.
-    pub(crate) fn revoke<R: Reader>(
+    pub(crate) fn revoke(
         &mut self,
         turn: &mut Turn,
-        state: &mut State<R>,
+        state: &mut State,
         watchers: &mut Watchers,
         id: LeaseId,
     ) -> Result<Bytes, Error> {
@@ -100,10 +100,10 @@ impl Leases {
     }
 
     /// Records how much time leases have left, and responds to renewals that waited for a reset.
-    pub(crate) fn checkpoint<R: Reader>(
+    pub(crate) fn checkpoint(
         &mut self,
         turn: &mut Turn,
-        state: &mut State<R>,
+        state: &mut State,
         request: &pb::LeaseCheckpointRequest,
     ) -> Bytes {
         let header = state.header();
@@ -131,12 +131,12 @@ impl Leases {
     }
 }
 
-fn stored_ttl<R: Reader>(backend: &Backend<R>, id: LeaseId) -> Option<i64> {
+fn stored_ttl(backend: &Backend, id: LeaseId) -> Option<i64> {
     let row = backend.get(Table::Lease, &id.0.to_be_bytes())?;
     Some(leasepb::Lease::decode(row).ok()?.ttl)
 }
 
-fn store_lease<R: Reader>(backend: &mut Backend<R>, id: LeaseId, ttl: i64, remaining_ttl: i64) {
+fn store_lease(backend: &mut Backend, id: LeaseId, ttl: i64, remaining_ttl: i64) {
     let stored = leasepb::Lease { id: id.0, ttl, remaining_ttl };
     backend.set(Table::Lease, id.0.to_be_bytes().to_vec(), stored.encode_to_vec());
 }

@@ -19,7 +19,7 @@ use crate::ids::LeaseId;
 use crate::input::NodeEvent;
 use crate::leases::entries as leases;
 use crate::members::recorded::v2_key_error;
-use crate::{Error, Reader, apply};
+use crate::{Error, apply};
 
 type DecodedRequest = Result<(CommandHeader, Command), CommandError>;
 
@@ -32,7 +32,7 @@ fn decode_request(entry: &Entry) -> Option<DecodedRequest> {
     is_v3_request.then(|| Command::decode(entry.data.clone()))
 }
 
-impl<R: Reader> Node<R> {
+impl Node {
     /// Applies the entries that raft has handed over, as long as the revision log's disk keeps up.
     pub(super) fn apply_committed(&mut self) {
         if !self.may_run("apply") {

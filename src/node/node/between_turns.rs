@@ -9,9 +9,9 @@ use norn_mvcc::{KeyRange, RangeRequest};
 use norn_proto::etcdserverpb as pb;
 
 use super::Node;
+use crate::Error;
 use crate::encoding::convert::{self, decode};
 use crate::large_reads::{Read, at_once_limits, read_range};
-use crate::{Error, Reader};
 
 /// Bytes of values that [`ShortRange::try_serve`] reads at most.
 const BYTES_MAX: Knob<usize> = Knob::new(1 << 20, 100..=4_000);
@@ -44,18 +44,14 @@ impl ShortRange {
     /// Serves the range from the current state. `None` if it needs a turn: the range is large, a
     /// value is not in the page cache, permissions must be checked, or this member is a learner or
     /// has failed.
-    pub fn try_serve<R: Reader>(&self, node: &Node<R>) -> Option<Result<Bytes, Error>> {
+    pub fn try_serve(&self, node: &Node) -> Option<Result<Bytes, Error>> {
         // A single value needs no byte limit, because the request size limit bounds it.
         let bytes_max = if self.is_single_key() { usize::MAX } else { BYTES_MAX.get() };
         self.try_serve_within(node, bytes_max)
     }
 
     /// Like [`ShortRange::try_serve`], but also `None` if the values exceed `bytes_max`.
-    pub fn try_serve_within<R: Reader>(
-        &self,
-        node: &Node<R>,
-        bytes_max: usize,
-    ) -> Option<Result<Bytes, Error>> {
+    pub fn try_serve_within(&self, node: &Node, bytes_max: usize) -> Option<Result<Bytes, Error>> {
         let state = &node.state;
         let is_voter = state.members.member(state.id.0).is_some_and(|member| !member.is_learner);
         if node.turn.is_failed || !is_voter || state.auth.is_enabled() {

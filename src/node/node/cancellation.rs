@@ -5,11 +5,11 @@
 //! reads, and proposals never submitted to a leader.
 
 use super::Node;
+use crate::Error;
 use crate::calls::EndedCall;
 use crate::ids::CallId;
-use crate::{Error, Reader};
 
-impl<R: Reader> Node<R> {
+impl Node {
     /// Ends a cancelled call without a response.
     pub(super) fn cancel_call(&mut self, call_id: CallId) {
         self.remove_waiter(call_id);

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 
 use super::Node;
+use crate::Error;
 use crate::auth::{Access, AuthRequest, Credentials};
 use crate::calls::{keys, responses, status};
 use crate::command::Command;
@@ -15,9 +16,8 @@ use crate::method::Method;
 use crate::reads::PendingRead;
 use crate::reconfiguration::{changes, downgrade};
 use crate::turn::dispatch::{Dispatch, ReadKind};
-use crate::{Error, Reader};
 
-impl<R: Reader> Node<R> {
+impl Node {
     /// Makes `credentials` the turn's, and dispatches the call. A call whose auth token is not
     /// known yet waits first.
     pub(super) fn handle_call(

@@ -3,11 +3,12 @@
 
 use bytes::Bytes;
 use norn_raft::NodeId;
-use norn_storage::DiskBatch;
 use norn_storage::revlog::{RevisionLog, Table};
+use norn_storage::{DiskBatch, DiskReader};
 use norn_words::{DecodeError, Image, decode};
 use serde::de::Error as _;
 
+use crate::Node;
 use crate::auth::{AuthStore, Credentials};
 use crate::backend::Backend;
 use crate::background::BackgroundTasks;
@@ -25,9 +26,8 @@ use crate::state::terms::Terms;
 use crate::turn::Turn;
 use crate::turn::counters::Counters;
 use crate::turn::journal::Journal;
-use crate::{Node, Reader};
 
-impl<R: Reader> Node<R> {
+impl Node {
     /// Whether an image can be taken now. An image cannot represent a snapshot or hash in
     /// progress, a request that waits for a prefetch, or a pending membership change. All of these
     /// are transient.
@@ -164,7 +164,10 @@ impl<R: Reader> Node<R> {
     ///
     /// # Errors
     /// The bytes are not an image, or come from another build.
-    pub fn resume(reader: R, mut from: Bytes) -> Result<(Node<R>, ReaderGuards), DecodeError> {
+    pub fn resume(
+        reader: DiskReader,
+        mut from: Bytes,
+    ) -> Result<(Node, ReaderGuards), DecodeError> {
         let from = &mut from;
 
         let config: crate::Config = decode(from)?;
@@ -296,14 +299,14 @@ fn check_consumed(from: &Bytes) -> Result<(), DecodeError> {
 
 /// Reads the state machine. The image has the turn's credentials and the calls that wait for a
 /// token among its fields, so these are returned too.
-fn restore_state<R: Reader>(
-    reader: R,
+fn restore_state(
+    reader: DiskReader,
     id: NodeId,
     cluster_id: u64,
     log_id: LogId,
     terms: Terms,
     from: &mut Bytes,
-) -> Result<(State<R>, Credentials, CallsAwaitingToken), DecodeError> {
+) -> Result<(State, Credentials, CallsAwaitingToken), DecodeError> {
     let backend = Backend::resume(reader, from)?;
     let store = decode(from)?;
     let lessor = decode(from)?;
@@ -335,10 +338,7 @@ fn restore_state<R: Reader>(
 }
 
 /// Reads users and roles from the tables, and their tokens from the image.
-fn restore_auth<R: Reader>(
-    log: &RevisionLog<R>,
-    from: &mut Bytes,
-) -> Result<AuthStore, DecodeError> {
+fn restore_auth(log: &RevisionLog, from: &mut Bytes) -> Result<AuthStore, DecodeError> {
     let values = |table| log.table(table).iter().map(|(_, value)| value);
     let mut auth = AuthStore::read(
         |key| log.table(Table::Auth).get(key),

@@ -19,10 +19,10 @@ use crate::state::lessor::Lessor;
 use crate::turn::counters::Counters;
 use crate::turn::dropped::DropReason;
 use crate::watch::watchers::Watchers;
-use crate::{Config, Credentials, Error, JoinRequest, JournalEvent, Node, Reader, Time};
+use crate::{Config, Credentials, Error, JoinRequest, JournalEvent, Node, Time};
 
 /// Accessors that do not affect the node's behaviour.
-impl<R: Reader> Node<R> {
+impl Node {
     pub fn id(&self) -> u64 {
         self.state.id.0
     }

@@ -3,14 +3,13 @@
 use norn_storage::Disk;
 
 use super::Node;
-use crate::Reader;
 use crate::error::boot::BootError;
 use crate::input::NodeEvent;
 use crate::log::writes::{BulkPart, PendingInstall};
 use crate::snapshot::{replace, replaced_stores};
 use crate::state::terms::Terms;
 
-impl<R: Reader> Node<R> {
+impl Node {
     /// Whether the host must call [`Node::install`] before anything else.
     pub(crate) fn wants_install(&self) -> bool {
         let work = &self.log.work;
@@ -21,7 +20,7 @@ impl<R: Reader> Node<R> {
 
     /// Replaces the state with a received snapshot. Blocks briefly, or for the whole import if the
     /// disk has no space for two states.
-    pub fn install<D: Disk>(&mut self, disk: &mut D) {
+    pub fn install(&mut self, disk: &mut dyn Disk) {
         assert!(self.wants_install(), "nothing to install, or the disk is busy");
         let install = self.log.work.install.take().expect("an install is wanted");
         self.has_new_input = true;
@@ -58,9 +57,9 @@ impl<R: Reader> Node<R> {
 
     /// Swaps in the snapshot's state, resets the subsystems that used the old state, and lets raft
     /// continue. After an error the node must stop.
-    fn try_install<D: Disk>(
+    fn try_install(
         &mut self,
-        disk: &mut D,
+        disk: &mut dyn Disk,
         install: PendingInstall,
     ) -> Result<(), BootError> {
         let Node { turn, log, state, snapshots, tasks, membership, .. } = self;

@@ -6,41 +6,37 @@ use norn_storage::revlog::Table;
 use prost::Message as _;
 
 use crate::large_reads::{LargeRange, RangeStep, RangeStream, StreamStep, at_once_limits};
-use crate::{AuthCall, CallId, Error, Method, Node, Reader};
+use crate::{AuthCall, CallId, Error, Method, Node};
 
 /// Bytes of the tag and the length that precede a key in a response.
 const KEY_PREFIX_BYTES: usize = 4;
 
 impl LargeRange {
     /// Runs one bounded step between two turns. An error ends the response.
-    pub fn next<R: Reader>(&mut self, node: &Node<R>) -> Result<RangeStep, Error> {
+    pub fn next(&mut self, node: &Node) -> Result<RangeStep, Error> {
         self.step(&node.state.view())
     }
 
     /// Reads the whole response in one pass, before any step. `None` if it has more than about a
     /// thousand keys or `bytes_max` of values, or if it [would block](Self::would_block).
-    pub fn try_read_all<R: Reader>(
-        &mut self,
-        node: &Node<R>,
-        bytes_max: usize,
-    ) -> Result<Option<Bytes>, Error> {
+    pub fn try_read_all(&mut self, node: &Node, bytes_max: usize) -> Result<Option<Bytes>, Error> {
         self.read_at_once(&node.state.view(), at_once_limits(bytes_max))
     }
 
     /// An estimate of the memory that the steps will take to sort the response.
-    pub fn sort_bytes<R: Reader>(&self, node: &Node<R>) -> usize {
+    pub fn sort_bytes(&self, node: &Node) -> usize {
         self.estimate_sort_bytes(&node.state.view())
     }
 }
 
 impl RangeStream {
     /// Runs one bounded step. An error ends the stream.
-    pub fn next<R: Reader>(&mut self, node: &Node<R>) -> Result<StreamStep, Error> {
+    pub fn next(&mut self, node: &Node) -> Result<StreamStep, Error> {
         self.step(&node.state.view(), node.turn.config.request_bytes_max)
     }
 }
 
-impl<R: Reader> Node<R> {
+impl Node {
     /// An estimate of the part of a call's response that grows with the state, and that a turn
     /// builds as a whole. Key-value pairs do not count, because they are read in chunks.
     pub fn whole_response_bytes(&self, method: Method, request: &[u8]) -> usize {

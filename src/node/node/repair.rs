@@ -7,17 +7,20 @@
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::snap_file::SnapName;
 use norn_storage::wal::SyncedWal;
-use norn_storage::{Disk, DiskError, DiskOp, identity};
+use norn_storage::{Disk, DiskError, DiskOp, DiskRead as _, DiskReader, identity};
 
+use crate::Node;
 use crate::log::writes::BulkPart;
 use crate::marker::write_marker;
-use crate::{Node, Reader};
 
-impl<R: Reader> Node<R> {
-    /// A view of `disk` without the records of the WAL that are not synced yet. Another thread can
+impl Node {
+    /// A view of the disk without the records of the WAL that are not synced yet. Another thread can
     /// read the WAL through it while the node runs.
-    pub fn synced_wal<D: Reader>(&self, disk: D) -> SyncedWal<D> {
-        SyncedWal::new(disk, self.turn.config.wal_dir.clone(), self.log.work.identity.synced)
+    pub fn synced_wal(&self) -> DiskReader {
+        let disk = self.state.backend.reader().clone();
+        let dir = self.turn.config.wal_dir.clone();
+
+        DiskReader::new(SyncedWal::new(disk, dir, self.log.work.identity.synced))
     }
 
     /// The files that Norn or etcd would read at startup, with their expected state. Files being
@@ -128,7 +131,7 @@ impl<R: Reader> Node<R> {
     ///
     /// # Errors
     /// The disk cannot be written to.
-    pub fn record_failure(&self, disk: &mut impl Disk) -> Result<(), DiskError> {
+    pub fn record_failure(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         let config = &self.turn.config;
         if self.turn.has_lost_entries {
             let text = "A leader has proved that this log lacks entries which its member had acknowledged.\n";
@@ -146,7 +149,7 @@ impl<R: Reader> Node<R> {
     ///
     /// # Errors
     /// The disk cannot be written to.
-    pub fn mark_store_suspect(&self, disk: &mut impl Disk) -> Result<(), DiskError> {
+    pub fn mark_store_suspect(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         let config = &self.turn.config;
         if self.health.is_contradicted {
             write_marker(disk, config.contradicted_marker(), "")?;

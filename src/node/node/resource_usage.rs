@@ -3,7 +3,7 @@
 
 use norn_raft::Inflights;
 
-use crate::{Node, Reader};
+use crate::Node;
 
 /// The current amount and the limit of one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub struct ResourceUsage {
     pub is_bytes: bool,
 }
 
-impl<R: Reader> Node<R> {
+impl Node {
     /// The usage and limit of every bounded resource.
     pub fn resource_usage(&self) -> [ResourceUsage; 15] {
         let mut all = self.usage_in_items().into_iter().chain(self.usage_in_bytes());

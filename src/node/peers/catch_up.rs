@@ -19,13 +19,14 @@ use norn_knobs::{Knob, sometimes};
 use norn_raft::{
     Entry, Index, Message, MessageKind, NodeId, Progress, ProgressState, RawNode, codec,
 };
+use norn_storage::DiskReader;
 use norn_storage::wal::{WalCursor, WalEntry, WalError, WalRead};
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
 use crate::log::Log;
 use crate::peers::health::Report;
 use crate::turn::Turn;
-use crate::{Reader, Time};
 
 /// Minimum bytes of the WAL that may be retained for a member that was sent a snapshot. A small
 /// database is sent within seconds, in which clients write less than this.
@@ -204,7 +205,7 @@ impl WalCatchUp {
     }
 
     /// Reads the next entries for each member that is ready for them, and passes them to raft.
-    pub(crate) fn step<R: Reader>(&mut self, turn: &mut Turn, log: &mut Log, disk: &R) {
+    pub(crate) fn step(&mut self, turn: &mut Turn, log: &mut Log, disk: &DiskReader) {
         let members: Vec<NodeId> = waiting_members(&log.raft).collect();
         // Read as many bytes for each member as it would be sent from memory in one turn.
         let messages = turn.config.limits.turn_bytes.div_ceil(turn.config.message_bytes_max.max(1));
@@ -230,11 +231,11 @@ impl WalCatchUp {
 
     /// Reads one message's entries from `first` on, and passes them to raft. Returns false if the
     /// read has missed the page cache. After an error, entries up to `first` are not read again.
-    fn send_next<R: Reader>(
+    fn send_next(
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
-        disk: &R,
+        disk: &DiskReader,
         member: NodeId,
         first: Index,
     ) -> bool {
@@ -283,10 +284,10 @@ impl WalReader {
 
     /// Reads the entries for one message, from `first` on. The result is empty if this bounded read
     /// has not reached `first` yet. `None` if the read would block.
-    fn read<R: Reader>(
+    fn read(
         &mut self,
         log: &Log,
-        disk: &R,
+        disk: &DiskReader,
         first: Index,
         bytes_max: u64,
     ) -> Result<Option<Vec<Entry>>, ReadError> {

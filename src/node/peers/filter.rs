@@ -11,7 +11,6 @@ use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode, Role};
 use norn_storage::REMEDY;
 use serde::{Deserialize, Serialize};
 
-use crate::Reader;
 use crate::log::BOOTSTRAP_TERM;
 use crate::state::State;
 use crate::turn::Turn;
@@ -32,11 +31,11 @@ impl PeerFilter {
     }
 
     /// Checks that raft may see a message. If not, the drop is logged.
-    pub(crate) fn check<R: Reader>(
+    pub(crate) fn check(
         &self,
         turn: &mut Turn,
         raft: &RawNode,
-        state: &State<R>,
+        state: &State,
         message: &Message,
     ) -> Result<(), DropReason> {
         let from = message.from;
@@ -110,11 +109,7 @@ pub(crate) fn log_origin(raft: &RawNode) -> Option<LogOrigin> {
 
 /// Whether a peer must confirm that this member is new before its messages count: this is one of
 /// several initial members, and no leader has written to its durable log.
-pub(crate) fn needs_bootstrap_check<R: Reader>(
-    turn: &Turn,
-    raft: &RawNode,
-    state: &State<R>,
-) -> bool {
+pub(crate) fn needs_bootstrap_check(turn: &Turn, raft: &RawNode, state: &State) -> bool {
     let voters = &raft.membership().voters.incoming;
 
     // Raft has the voters of a snapshot at once, and a member that joins is among them. Until the
@@ -131,7 +126,7 @@ pub(crate) fn needs_bootstrap_check<R: Reader>(
 
 /// Whether the log has never had another member. Such a member commits every change itself, so no
 /// other can have joined without its knowledge.
-fn has_always_been_alone<R: Reader>(raft: &RawNode, state: &State<R>) -> bool {
+fn has_always_been_alone(raft: &RawNode, state: &State) -> bool {
     let State { members, id, applied, .. } = state;
     let mut unapplied =
         (applied.0 + 1..=raft.last_index().0).filter_map(|index| raft.entry(Index(index)));
@@ -174,11 +169,7 @@ pub(crate) fn stop_after_mixing_logs(turn: &mut Turn, raft: &RawNode) {
 
 /// Stops the node if a leader's message continues other entries than this member has committed.
 /// Raft compares only the numbers of terms, and for a snapshot nothing. Returns whether it stops.
-pub(crate) fn stop_if_terms_conflict<R: Reader>(
-    turn: &mut Turn,
-    state: &State<R>,
-    message: &Message,
-) -> bool {
+pub(crate) fn stop_if_terms_conflict(turn: &mut Turn, state: &State, message: &Message) -> bool {
     let Some(index) = state.terms.conflict_with(message) else { return false };
 
     turn.fail(&format!(

@@ -23,12 +23,12 @@ use serde::{Deserialize, Serialize};
 use self::followers::Followers;
 use self::policy::Leader;
 use self::space::SpaceMonitor;
+use crate::Time;
 use crate::log::Log;
 use crate::peers::failover::Reason;
 use crate::peers::liveness::PeerLiveness;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::{Reader, Time};
 
 /// Election timeouts between two attempts to resign. Raft abandons a transfer after one timeout,
 /// and takes no proposals until then.
@@ -152,7 +152,7 @@ impl Health {
         }
     }
 
-    pub(crate) fn tick<R: Reader>(&mut self, turn: &mut Turn, log: &Log, state: &State<R>) {
+    pub(crate) fn tick(&mut self, turn: &mut Turn, log: &Log, state: &State) {
         self.disk.tick(turn, log, state.applied);
         self.followers.tick(&log.raft);
     }
@@ -160,21 +160,16 @@ impl Health {
     /// Updates the estimate of the free space, and returns whether this member has just run out.
     /// This runs in every turn, because under load the reserved space would not last until the next
     /// tick.
-    pub(crate) fn check_space<R: Reader>(
-        &mut self,
-        turn: &Turn,
-        log: &Log,
-        state: &State<R>,
-    ) -> bool {
+    pub(crate) fn check_space(&mut self, turn: &Turn, log: &Log, state: &State) -> bool {
         self.space.update(turn, log, state, self.disk.lacks_space(turn))
     }
 
     /// Updates the condition. Returns the member for which NOSPACE is to be raised.
-    pub(crate) fn assess<R: Reader>(
+    pub(crate) fn assess(
         &mut self,
         turn: &mut Turn,
         log: &Log,
-        state: &State<R>,
+        state: &State,
         liveness: &PeerLiveness,
     ) -> Option<NodeId> {
         // An operator who disarms the alarm has freed space. So forget that the disk was full, and
@@ -224,11 +219,11 @@ impl Health {
 
     /// The member whose NOSPACE alarm has outlived the full disks that caused it. etcd exits on a
     /// full disk, and accepts writes again once a quorum has space.
-    pub(crate) fn alarm_to_disarm<R: Reader>(
+    pub(crate) fn alarm_to_disarm(
         &self,
         turn: &Turn,
         log: &Log,
-        state: &State<R>,
+        state: &State,
         liveness: &PeerLiveness,
     ) -> Option<NodeId> {
         let raft = &log.raft;

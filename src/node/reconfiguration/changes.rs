@@ -28,7 +28,7 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, ReadKind};
 use crate::turn::journal::JournalEvent;
-use crate::{Error, Reader, Time};
+use crate::{Error, Time};
 
 /// Maximum number of changes queued for a leader. A cluster makes one at a time, so a few suffice.
 const HELD_MAX: usize = 64;
@@ -82,10 +82,10 @@ impl PendingChanges {
 
     /// Checks the addition of a member, and queues it. `is_current` is true if the call has passed
     /// a ReadIndex barrier.
-    pub(crate) fn add<R: Reader>(
+    pub(crate) fn add(
         &mut self,
         turn: &mut Turn,
-        state: &State<R>,
+        state: &State,
         liveness: &PeerLiveness,
         call_id: CallId,
         request: pb::MemberAddRequest,
@@ -122,10 +122,10 @@ impl PendingChanges {
 
     /// Queues the removal of a member. With the strict check, a voter's removal is refused if it
     /// would cost the quorum.
-    pub(crate) fn remove<R: Reader>(
+    pub(crate) fn remove(
         &mut self,
         turn: &mut Turn,
-        state: &State<R>,
+        state: &State,
         liveness: &PeerLiveness,
         call_id: CallId,
         request: pb::MemberRemoveRequest,
@@ -223,12 +223,7 @@ impl PendingChanges {
     }
 
     /// Repeats the strict checks of the queued changes, because the members have changed since.
-    fn check_queued_again<R: Reader>(
-        &mut self,
-        turn: &mut Turn,
-        state: &State<R>,
-        liveness: &PeerLiveness,
-    ) {
+    fn check_queued_again(&mut self, turn: &mut Turn, state: &State, liveness: &PeerLiveness) {
         for queued in std::mem::take(&mut self.held) {
             let id = queued.change.node_id.0;
             let is_member = state.members.member(id).is_some();
@@ -253,11 +248,11 @@ impl PendingChanges {
     /// Applies the change in an entry if it is valid for the current members, which is decided
     /// identically on every member. Returns whether the decision used this member's learner limit,
     /// so that the outcome must be checkpointed before the flag can change.
-    pub(crate) fn apply<R: Reader>(
+    pub(crate) fn apply(
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
-        state: &mut State<R>,
+        state: &mut State,
         liveness: &mut PeerLiveness,
         outbox: &mut Outbox,
         data: Bytes,
@@ -280,11 +275,11 @@ impl PendingChanges {
     /// Applies a change to raft and to the members, or rejects it, and responds to its caller.
     /// `recorded_limit` is the learner limit that the records prescribe, if they show one.
     #[allow(clippy::too_many_arguments)]
-    fn apply_change<R: Reader>(
+    fn apply_change(
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
-        state: &mut State<R>,
+        state: &mut State,
         liveness: &mut PeerLiveness,
         outbox: &mut Outbox,
         change: &ConfChange,
@@ -411,9 +406,9 @@ fn notify_removed_member(
 }
 
 /// Updates the members and their tables after raft has applied a change, and notifies the host.
-fn record_member_change<R: Reader>(
+fn record_member_change(
     turn: &mut Turn,
-    state: &mut State<R>,
+    state: &mut State,
     liveness: &mut PeerLiveness,
     change: &ConfChange,
     context: &ChangeContext,
@@ -467,7 +462,7 @@ fn report_replacement(turn: &mut Turn, index: Index, replacement: Replacement) {
 }
 
 /// The response to a membership change. `added` is the id of the member that it added.
-fn change_reply<R: Reader>(state: &State<R>, added: Option<u64>) -> Bytes {
+fn change_reply(state: &State, added: Option<u64>) -> Bytes {
     let Some(member) = added.and_then(|id| state.members.member(id)) else {
         return list_reply(state);
     };
@@ -479,13 +474,13 @@ fn change_reply<R: Reader>(state: &State<R>, added: Option<u64>) -> Bytes {
 }
 
 /// The MemberList response.
-pub(crate) fn list_reply<R: Reader>(state: &State<R>) -> Bytes {
+pub(crate) fn list_reply(state: &State) -> Bytes {
     let header = Some(header(state));
     pb::MemberListResponse { header, members: members_to_proto(state) }.encode_to_vec().into()
 }
 
 /// The header of membership responses, which never has a revision.
-fn header<R: Reader>(state: &State<R>) -> pb::ResponseHeader {
+fn header(state: &State) -> pb::ResponseHeader {
     pb::ResponseHeader {
         cluster_id: state.cluster_id,
         member_id: state.id.0,
@@ -494,7 +489,7 @@ fn header<R: Reader>(state: &State<R>) -> pb::ResponseHeader {
     }
 }
 
-fn members_to_proto<R: Reader>(state: &State<R>) -> Vec<pb::Member> {
+fn members_to_proto(state: &State) -> Vec<pb::Member> {
     state.members.iter().map(to_proto).collect()
 }
 

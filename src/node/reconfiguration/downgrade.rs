@@ -8,6 +8,7 @@ use norn_proto::{etcdserverpb as pb, membershippb};
 use norn_raft::RawNode;
 use pb::downgrade_request::DowngradeAction;
 
+use crate::Error;
 use crate::calls::Proposals;
 use crate::command::Command;
 use crate::peers::liveness::PeerLiveness;
@@ -16,7 +17,6 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, Downgrade, ReadKind};
 use crate::versions::parse_version;
-use crate::{Error, Reader};
 
 /// Starts a Downgrade call. This member may be lagging, so it needs a ReadIndex round to know
 /// the cluster version, and whether a downgrade is in progress.
@@ -32,8 +32,8 @@ pub(crate) fn begin(request: &pb::DowngradeRequest) -> Result<Dispatch, Error> {
 }
 
 /// Continues a Downgrade call after its ReadIndex round.
-pub(crate) fn handle_after_read_index<R: Reader>(
-    state: &State<R>,
+pub(crate) fn handle_after_read_index(
+    state: &State,
     downgrade: Downgrade,
 ) -> Result<Dispatch, Error> {
     let is_in_progress = state.downgrade_target().is_some();
@@ -93,11 +93,11 @@ pub(super) fn downgraded_version(
 
 impl Membership {
     /// Ends a downgrade when all members run the target's version. Only the leader does this.
-    pub(crate) fn check_downgrade<R: Reader>(
+    pub(crate) fn check_downgrade(
         &mut self,
         turn: &mut Turn,
         raft: &RawNode,
-        state: &State<R>,
+        state: &State,
         liveness: &PeerLiveness,
         proposals: &mut Proposals,
     ) {

@@ -16,7 +16,6 @@ use norn_raft::{ConfChange, ConfChangeKind, NodeId, RawNode};
 use serde::{Deserialize, Serialize};
 
 use super::vacated_urls;
-use crate::Reader;
 use crate::input::JoinRequest;
 use crate::members::generated_id::is_generated_member_id;
 use crate::members::learner_limit::context_with_limit;
@@ -120,10 +119,10 @@ pub(crate) struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    pub(crate) fn of<R: Reader>(
+    pub(crate) fn of(
         turn: &Turn,
         raft: &RawNode,
-        state: &'a State<R>,
+        state: &'a State,
         liveness: &PeerLiveness,
     ) -> Leader<'a> {
         let is_connected = |id| id == raft.id() || liveness.shows_life(turn, id);

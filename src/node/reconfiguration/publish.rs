@@ -6,6 +6,7 @@ use norn_raft::{EntryKind, Index, RawNode};
 use norn_storage::revlog::Table;
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
 use crate::calls::Proposals;
 use crate::command::{Command, published_attributes};
 use crate::input::NodeEvent;
@@ -14,7 +15,6 @@ use crate::peers::filter::needs_bootstrap_check;
 use crate::reconfiguration::Membership;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::{Reader, Time};
 
 /// State of publishing this member's name and client URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub(crate) enum PublishState {
 /// The members, including names and URLs from unapplied entries. Initial members use this to tell
 /// whether one of them has run before: after a restart, that may only show in entries not yet known
 /// to be committed.
-pub(crate) fn members_in_log<R: Reader>(state: &State<R>, raft: &RawNode) -> Members {
+pub(crate) fn members_in_log(state: &State, raft: &RawNode) -> Members {
     let mut members = state.members.clone();
     let unapplied = state.applied.0 + 1..=raft.last_index().0;
     for entry in unapplied.filter_map(|index| raft.entry(Index(index))) {
@@ -45,10 +45,10 @@ impl Membership {
     /// Applies the name and client URLs that a member has published. `is_own` is true if this node
     /// has proposed them since it started. A proposal from before a restart does not show that the
     /// node has caught up.
-    pub(crate) fn apply_attributes<R: Reader>(
+    pub(crate) fn apply_attributes(
         &mut self,
         turn: &mut Turn,
-        state: &mut State<R>,
+        state: &mut State,
         id: u64,
         name: String,
         client_urls: Vec<String>,
@@ -79,7 +79,7 @@ impl Membership {
 
     /// Starts serving clients once this member's attributes are published and it knows the cluster
     /// version, on which its responses depend.
-    pub(crate) fn serve_clients<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) {
+    pub(crate) fn serve_clients(&mut self, turn: &mut Turn, state: &State) {
         let is_ready = self.publish == PublishState::Done && state.cluster_version.is_some();
         if is_ready && !self.is_serving {
             self.is_serving = true;
@@ -88,11 +88,11 @@ impl Membership {
     }
 
     /// Proposes this member's name and URLs, until they are applied here.
-    pub(crate) fn publish<R: Reader>(
+    pub(crate) fn publish(
         &mut self,
         turn: &mut Turn,
         raft: &RawNode,
-        state: &State<R>,
+        state: &State,
         proposals: &mut Proposals,
     ) {
         let is_due = match self.publish {

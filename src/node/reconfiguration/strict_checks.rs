@@ -4,19 +4,19 @@
 use norn_knobs::sometimes;
 use norn_raft::NodeId;
 
+use crate::Error;
 use crate::members::{Member, Members, quorum};
 use crate::peers::liveness::PeerLiveness;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::{Error, Reader};
 
 /// Minimum age of a connection for a member to count as connected in the reconfiguration check.
 const CONNECTED_MS: u64 = 5_000;
 
 /// The strict check of an addition: the connected voters must be a quorum with one more.
-pub(super) fn check_addition<R: Reader>(
+pub(super) fn check_addition(
     turn: &Turn,
-    state: &State<R>,
+    state: &State,
     liveness: &PeerLiveness,
     is_learner: bool,
 ) -> Result<(), Error> {
@@ -35,9 +35,9 @@ pub(super) fn check_addition<R: Reader>(
 }
 
 /// The strict check of a removal: the other connected voters must be a quorum.
-pub(super) fn check_removal<R: Reader>(
+pub(super) fn check_removal(
     turn: &Turn,
-    state: &State<R>,
+    state: &State,
     liveness: &PeerLiveness,
     id: u64,
 ) -> Result<(), Error> {
@@ -70,9 +70,9 @@ pub(super) fn check_promotion(turn: &Turn, members: &Members) -> Result<(), Erro
 
 /// Number of voters that have been connected long enough, including this member and excluding
 /// `without`.
-fn connected_count<R: Reader>(
+fn connected_count(
     turn: &Turn,
-    state: &State<R>,
+    state: &State,
     liveness: &PeerLiveness,
     without: Option<NodeId>,
 ) -> usize {

@@ -6,24 +6,23 @@
 
 use norn_storage::revlog::Table;
 
-use crate::Reader;
 use crate::backend::Backend;
 
 /// etcd ignores this row. It exists only between the two steps.
 const KEY: &[u8] = b"nornVacatedPeerURLs";
 
-pub(super) fn read<R: Reader>(backend: &Backend<R>) -> Vec<String> {
+pub(super) fn read(backend: &Backend) -> Vec<String> {
     let stored = backend.get(Table::Cluster, KEY);
     stored.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
 }
 
 /// Records the URLs of a member that was removed for its successor.
-pub(super) fn add<R: Reader>(backend: &mut Backend<R>, urls: &[String]) {
+pub(super) fn add(backend: &mut Backend, urls: &[String]) {
     write(backend, &[&read(backend)[..], urls].concat());
 }
 
 /// Forgets the URLs that a member has now.
-pub(super) fn remove<R: Reader>(backend: &mut Backend<R>, urls: &[String]) {
+pub(super) fn remove(backend: &mut Backend, urls: &[String]) {
     let mut vacated = read(backend);
 
     if vacated.extract_if(.., |url| urls.contains(url)).count() > 0 {
@@ -31,7 +30,7 @@ pub(super) fn remove<R: Reader>(backend: &mut Backend<R>, urls: &[String]) {
     }
 }
 
-fn write<R: Reader>(backend: &mut Backend<R>, urls: &[String]) {
+fn write(backend: &mut Backend, urls: &[String]) {
     if urls.is_empty() {
         backend.unset(Table::Cluster, KEY);
     } else {

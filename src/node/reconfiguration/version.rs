@@ -5,7 +5,6 @@ use norn_proto::membershippb;
 use norn_raft::RawNode;
 use norn_storage::revlog::Table;
 
-use crate::Reader;
 use crate::calls::Proposals;
 use crate::command::Command;
 use crate::input::NodeEvent;
@@ -25,11 +24,11 @@ const FALLBACK_CLUSTER_VERSION: &str = "3.0.0";
 
 impl Membership {
     /// Proposes the cluster's version: the lowest that any member runs. Only the leader does this.
-    pub(crate) fn check_versions<R: Reader>(
+    pub(crate) fn check_versions(
         &mut self,
         turn: &mut Turn,
         raft: &RawNode,
-        state: &State<R>,
+        state: &State,
         liveness: &PeerLiveness,
         proposals: &mut Proposals,
     ) {
@@ -60,12 +59,7 @@ impl Membership {
     }
 
     /// Applies and stores a new cluster version. A version above this server's fails the node.
-    pub(crate) fn apply_version<R: Reader>(
-        &mut self,
-        turn: &mut Turn,
-        state: &mut State<R>,
-        version: &str,
-    ) {
+    pub(crate) fn apply_version(&mut self, turn: &mut Turn, state: &mut State, version: &str) {
         if parse_version(version) > parse_version(CLUSTER_VERSION) {
             turn.fail(&format!("cluster version {version} is above this server's"));
             return;
@@ -111,7 +105,7 @@ impl Membership {
 }
 
 /// Records the version that the cluster had before its first upgrade, for a later rollback.
-fn record_original_version<R: Reader>(state: &mut State<R>, from: &str, to: &str) {
+fn record_original_version(state: &mut State, from: &str, to: &str) {
     // A version below 3.5 only means that some member's version was not known yet.
     let is_upgrade = (Some((3, 5))..parse_version(to)).contains(&parse_version(from));
     let key = Bytes::from_static(ORIGINAL_VERSION_KEY.as_bytes());
@@ -121,9 +115,9 @@ fn record_original_version<R: Reader>(state: &mut State<R>, from: &str, to: &str
 }
 
 /// The cluster version to set, or `None` to keep the current one.
-fn decide_cluster_version<R: Reader>(
+fn decide_cluster_version(
     turn: &mut Turn,
-    state: &State<R>,
+    state: &State,
     liveness: &PeerLiveness,
 ) -> Option<String> {
     let mut lowest = liveness.own_version(state.id);

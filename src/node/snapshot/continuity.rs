@@ -11,12 +11,11 @@
 use std::collections::VecDeque;
 
 use norn_mvcc::Revision;
-use norn_storage::FileName;
 use norn_storage::revlog::{RevisionLog, RevisionRecord, Table};
+use norn_storage::{DiskReader, FileName};
 
 use super::import::visit_revisions;
 use super::segments::ReceivedSegments;
-use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 
@@ -51,7 +50,7 @@ pub(crate) struct Continuity {
 }
 
 impl Continuity {
-    pub(crate) fn new<R: Reader>(store: &RevisionLog<R>) -> Continuity {
+    pub(crate) fn new(store: &RevisionLog) -> Continuity {
         Continuity {
             until: store.last_main(),
             last: VecDeque::new(),
@@ -62,9 +61,9 @@ impl Continuity {
     }
 
     /// Reads the whole snapshot `file`, and writes nothing.
-    pub(crate) fn of_file<R: Reader>(
-        store: &RevisionLog<R>,
-        reader: &R,
+    pub(crate) fn of_file(
+        store: &RevisionLog,
+        reader: &DiskReader,
         config: &Config,
         file: &FileName,
     ) -> Result<Continuity, BootError> {
@@ -83,7 +82,7 @@ impl Continuity {
     }
 
     /// Takes the snapshot's next records.
-    pub(crate) fn add<R: Reader>(&mut self, store: &RevisionLog<R>, records: &[RevisionRecord]) {
+    pub(crate) fn add(&mut self, store: &RevisionLog, records: &[RevisionRecord]) {
         let (earlier, later) =
             records.split_at(records.partition_point(|record| record.main <= self.until));
         self.has_later |= !later.is_empty();
@@ -108,11 +107,7 @@ impl Continuity {
 
     /// `has_compared_terms` says whether Raft has taken the snapshot after a comparison of the
     /// terms up to the end of the store.
-    pub(crate) fn verdict<R: Reader>(
-        &self,
-        store: &RevisionLog<R>,
-        has_compared_terms: bool,
-    ) -> Verdict {
+    pub(crate) fn verdict(&self, store: &RevisionLog, has_compared_terms: bool) -> Verdict {
         if let Some(reason) = self.contradiction(store) {
             return Verdict::Contradicted(reason);
         }
@@ -122,7 +117,7 @@ impl Continuity {
     }
 
     /// Says why the store must be kept. `None` if nothing shows that the snapshot lacks its writes.
-    fn contradiction<R: Reader>(&self, store: &RevisionLog<R>) -> Option<String> {
+    fn contradiction(&self, store: &RevisionLog) -> Option<String> {
         // A record that cannot be read is damaged, and is what the snapshot is to replace.
         let differs = |record: &RevisionRecord| {
             let own = store.read(record.main, record.sub);
@@ -146,7 +141,7 @@ impl Continuity {
 }
 
 /// The store may lack records up to this revision.
-fn compacted<R: Reader>(store: &RevisionLog<R>) -> i64 {
+fn compacted(store: &RevisionLog) -> i64 {
     let compaction = store.table(Table::Meta).get(&b"scheduledCompactRev"[..]);
     let revision = compaction.and_then(|value| Revision::from_bytes(&value));
 

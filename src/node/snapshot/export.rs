@@ -33,7 +33,7 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::Dispatch;
 use crate::turn::pacing::Pacer;
-use crate::{Error, Reader, Time};
+use crate::{Error, Time};
 
 /// Maximum number of queued exports. If a member's export does not fit, raft retries later.
 pub(crate) const QUEUE_MAX: usize = 16;
@@ -94,7 +94,7 @@ impl Exports {
     }
 
     /// Whether the running export can take a step, or else whether the next one can begin.
-    fn can_step<R: Reader>(&self, state: &State<R>) -> bool {
+    fn can_step(&self, state: &State) -> bool {
         let Some(job) = &self.job else {
             let can_begin = |next: &Request| next.in_parts || self.in_flight == 0;
             return self.queue.front().is_some_and(can_begin) && state.backend.log.can_pin();
@@ -178,12 +178,7 @@ impl Exports {
     /// When the next step may run. `None` if there is none or it is blocked. The pauses are half
     /// those of other background work, because a member that waits for an export falls further
     /// behind. `is_reclaiming` is true if a compaction or the collector has work.
-    pub(crate) fn due<R: Reader>(
-        &self,
-        turn: &Turn,
-        state: &State<R>,
-        is_reclaiming: bool,
-    ) -> Option<Time> {
+    pub(crate) fn due(&self, turn: &Turn, state: &State, is_reclaiming: bool) -> Option<Time> {
         let due = self.pace.due_by_load(turn, turn.config.work_pause_ms / 2);
         let yields = is_reclaiming && self.job.is_none();
         let due = if yields { due.max(self.pauses.yields_until()) } else { due };
@@ -191,11 +186,11 @@ impl Exports {
     }
 
     /// Runs the next step if it is due.
-    pub(crate) fn step<R: Reader>(
+    pub(crate) fn step(
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
-        state: &mut State<R>,
+        state: &mut State,
         space: DiskSpace,
     ) {
         let Log { raft, work, .. } = log;
@@ -243,11 +238,11 @@ impl Exports {
 
     /// Keeps a slow reader from delaying other exports and the reclamation of space. The rest of
     /// the stream goes to a file if that fits. Otherwise the export is aborted after a longer wait.
-    fn give_way<R: Reader>(
+    fn give_way(
         &mut self,
         turn: &mut Turn,
         work: &mut WriteQueues,
-        state: &State<R>,
+        state: &State,
         space: DiskSpace,
     ) {
         let Some(job) = &mut self.job else { return };
@@ -362,12 +357,12 @@ impl Exports {
 
     /// Starts the first queued export. `None` if there is none, or after an error, which fails the
     /// node.
-    fn begin<R: Reader>(
+    fn begin(
         &mut self,
         turn: &mut Turn,
         raft: &mut RawNode,
         work: &mut WriteQueues,
-        state: &mut State<R>,
+        state: &mut State,
     ) -> Option<ExportJob> {
         let mut request = self.queue.pop_front()?;
 
@@ -396,7 +391,7 @@ impl Exports {
 
     /// Chooses segments for a large store that is streamed to a member which accepts them, and
     /// otherwise a database.
-    fn format<R: Reader>(&self, turn: &Turn, state: &State<R>, request: &Request) -> Format {
+    fn format(&self, turn: &Turn, state: &State, request: &Request) -> Format {
         let accepts_segments = match &request.recipient {
             Recipient::Member(message) => self.segment_receivers.contains(&message.to),
             Recipient::Client(_) => false,

@@ -57,7 +57,7 @@ fn value_of<S: PageSource>(
 
 /// Reads the record that etcd has kept in its data directory since `nornutl export`. Damage is left
 /// for the import to report.
-pub fn lineage_kept_by_etcd(disk: &impl DiskRead, config: &Config) -> Option<Lineage> {
+pub fn lineage_kept_by_etcd(disk: &dyn DiskRead, config: &Config) -> Option<Lineage> {
     let source = FileSource { disk, file: config.etcd_database_file() };
 
     lineage_of_database(&BoltReader::open_lazily(source).ok()?).ok()?

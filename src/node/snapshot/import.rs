@@ -13,9 +13,8 @@ use norn_storage::bbolt::{BoltReader, FileSource, PageSource};
 use norn_storage::revlog::{
     AppendId, Batch, RevisionLog, RevisionRecord, SegmentList, Table, TableRecord,
 };
-use norn_storage::{Disk, DiskOp, FileName};
+use norn_storage::{Disk, DiskOp, DiskReader, FileName};
 
-use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::members::recorded::{Note, RecordedMembership, stored_members};
@@ -32,7 +31,7 @@ const BATCH_RECORDS: Knob<usize> = Knob::new(256, 1..=16);
 const BATCH_BYTES: Knob<usize> = Knob::new(128 << 10, 100..=4_000);
 
 /// Reads a whole database as an import would, and writes nothing.
-pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<DatabaseSummary, BootError> {
+pub(crate) fn check(reader: &DiskReader, file: &FileName) -> Result<DatabaseSummary, BootError> {
     let db = BoltReader::open(FileSource { disk: reader, file: file.clone() })?;
     let (index, term, tables) = read_small_tables(&db, file)?;
 
@@ -58,8 +57,8 @@ pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<DatabaseSu
 }
 
 /// Visits all revisions of a database, in batches.
-pub(super) fn visit_revisions<R: Reader>(
-    reader: &R,
+pub(super) fn visit_revisions(
+    reader: &DiskReader,
     file: &FileName,
     visit: &mut dyn FnMut(&[RevisionRecord]),
 ) -> Result<(), BootError> {
@@ -78,8 +77,8 @@ pub(super) fn visit_revisions<R: Reader>(
 }
 
 /// Checks that an import would accept the members of a database.
-pub(crate) fn check_members<R: Reader>(
-    reader: &R,
+pub(crate) fn check_members(
+    reader: &DiskReader,
     file: &FileName,
     recorded: &RecordedMembership,
 ) -> Result<(), BootError> {
@@ -120,10 +119,10 @@ fn read_small_tables<S: PageSource>(
 }
 
 /// An incremental import of a database into a revision log.
-pub(crate) struct Import<R> {
-    reader: R,
+pub(crate) struct Import {
+    reader: DiskReader,
     file: FileName,
-    pub(crate) log: RevisionLog<R>,
+    pub(crate) log: RevisionLog,
     /// Applied index of the database. The log gets it with its last batch.
     index: u64,
     term: u64,
@@ -149,15 +148,15 @@ pub(crate) struct ImportBatch {
     pub(crate) revisions: Vec<RevisionRecord>,
 }
 
-impl<R: Reader> Import<R> {
+impl Import {
     /// Starts importing the database `file` into the empty `log`. `recorded` is the membership in
     /// the raft log, and corrects the database. The notes describe the corrections.
     pub(crate) fn begin(
-        log: RevisionLog<R>,
-        reader: R,
+        log: RevisionLog,
+        reader: DiskReader,
         file: &FileName,
         recorded: &RecordedMembership,
-    ) -> Result<(Import<R>, Vec<Note>), BootError> {
+    ) -> Result<(Import, Vec<Note>), BootError> {
         let main = log.last_main();
         let applied = log.applied_index();
         assert!((main, applied) == (0, 0), "{file} is added to revision {main}, entry {applied}");
@@ -215,13 +214,13 @@ impl<R: Reader> Import<R> {
 /// Creates the revision log from the database `file`, or from the segments that it lists. Blocks
 /// until that is done. `recorded` is the membership in the raft log, and corrects a database. The
 /// notes describe the corrections, and what had to make room.
-pub(crate) fn import<D: Disk, R: Reader>(
-    disk: &mut D,
-    reader: &R,
+pub(crate) fn import(
+    disk: &mut dyn Disk,
+    reader: &DiskReader,
     config: &Config,
     file: &FileName,
     recorded: &RecordedMembership,
-) -> Result<(RevisionLog<R>, Vec<Note>), BootError> {
+) -> Result<(RevisionLog, Vec<Note>), BootError> {
     let mut disk = ReclaimingDisk { disk, config, removed: Vec::new() };
     let (log, mut notes) = create_log(&mut disk, reader, config, file, recorded)?;
 
@@ -230,13 +229,13 @@ pub(crate) fn import<D: Disk, R: Reader>(
     Ok((log, notes))
 }
 
-fn create_log<D: Disk, R: Reader>(
-    disk: &mut D,
-    reader: &R,
+fn create_log(
+    disk: &mut dyn Disk,
+    reader: &DiskReader,
     config: &Config,
     file: &FileName,
     recorded: &RecordedMembership,
-) -> Result<(RevisionLog<R>, Vec<Note>), BootError> {
+) -> Result<(RevisionLog, Vec<Note>), BootError> {
     if let Some(segments) = ReceivedSegments::open(reader, config, file)? {
         return Ok((segments.install(disk, config)?, Vec::new()));
     }
@@ -354,7 +353,7 @@ fn parse_revision(
     Ok(record)
 }
 
-pub(crate) fn execute_ops<D: Disk>(disk: &mut D, ops: &[DiskOp]) -> Result<(), BootError> {
+pub(crate) fn execute_ops(disk: &mut dyn Disk, ops: &[DiskOp]) -> Result<(), BootError> {
     for op in ops {
         disk.execute(op)?;
     }

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use norn_knobs::sometimes;
 use norn_raft::{Index, Message, NodeId};
-use norn_storage::{DiskOp, DiskRead, FileName, snap_file};
+use norn_storage::{DiskOp, DiskRead, DiskReader, FileName, snap_file};
 use serde::{Deserialize, Serialize};
 
+use crate::Config;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
-use crate::{Config, Reader};
 
 /// Maximum number of pending databases: one about to be read, and a newer one that superseded it in
 /// raft. More would fill a stalled disk while leaders keep sending.
@@ -32,7 +32,7 @@ pub(crate) struct ReceivedDatabases {
 
 impl ReceivedDatabases {
     /// Takes ownership of the databases that startup has kept.
-    pub(crate) fn find(disk: &impl DiskRead, config: &Config) -> ReceivedDatabases {
+    pub(crate) fn find(disk: &dyn DiskRead, config: &Config) -> ReceivedDatabases {
         // If the directory cannot be listed, they are left for the next start.
         let left = config.received_databases(disk).unwrap_or_default();
         ReceivedDatabases { left, ..ReceivedDatabases::default() }
@@ -62,7 +62,7 @@ impl ReceivedDatabases {
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
-        reader: &impl DiskRead,
+        reader: &dyn DiskRead,
         message: Message,
         file: FileName,
         is_admitted: bool,
@@ -157,11 +157,11 @@ impl ReceivedDatabases {
 
     /// Removes the oldest snapshot files and databases, except pending ones. `recorded` is the
     /// index of the checkpoint that the WAL has just recorded.
-    pub(crate) fn purge<R: Reader>(
+    pub(crate) fn purge(
         &mut self,
         turn: &Turn,
         work: &mut WriteQueues,
-        reader: &R,
+        reader: &DiskReader,
         recorded: u64,
     ) {
         let mut ops = Vec::new();

@@ -22,8 +22,9 @@ use norn_mvcc::Revision;
 use norn_storage::revlog::{
     AppendId, CheckpointTicket, RevisionLog, RevisionRecord, Table, TableRecord,
 };
-use norn_storage::{Disk, DiskError, DiskOp, DiskRead, FileName, quarantine};
+use norn_storage::{Disk, DiskError, DiskOp, DiskRead, DiskReader, FileName, quarantine};
 
+use crate::Time;
 use crate::backend::Backend;
 use crate::config::Config;
 use crate::error::boot::BootError;
@@ -39,14 +40,13 @@ use crate::state::restored::{KeyLoader, RestoredState};
 use crate::state::terms::Terms;
 use crate::turn::Turn;
 use crate::turn::pacing::Pacer;
-use crate::{Reader, Time};
 
 /// Divisor for the usual background pause, since this member lags until the last step is done.
 const PAUSE_DIVISOR: u64 = 5;
 
 /// The next state while it is being built.
-pub(crate) struct Replacement<R> {
-    source: Source<R>,
+pub(crate) struct Replacement {
+    source: Source,
     keys: KeyLoader,
     continuity: Continuity,
     /// The write in flight.
@@ -55,13 +55,13 @@ pub(crate) struct Replacement<R> {
 }
 
 /// Where the next revision log comes from.
-enum Source<R> {
-    Database(Import<R>),
-    Segments(ReceivedSegments<R>),
+enum Source {
+    Database(Import),
+    Segments(ReceivedSegments),
 }
 
-impl<R: Reader> Source<R> {
-    fn log(&mut self) -> &mut RevisionLog<R> {
+impl Source {
+    fn log(&mut self) -> &mut RevisionLog {
         match self {
             Source::Database(import) => &mut import.log,
             Source::Segments(segments) => segments.loader.log_mut(),
@@ -78,16 +78,16 @@ enum PendingWrite {
     Nothing,
 }
 
-impl<R: Reader> Replacement<R> {
+impl Replacement {
     /// Starts building the next state. Adds to `ops` the removal of leftovers and, for a database,
     /// the creation of an empty log. The notes describe corrections of the members.
     fn begin(
-        reader: &R,
+        reader: &DiskReader,
         continuity: Continuity,
         config: &Config,
         install: &PendingInstall,
         ops: &mut Vec<DiskOp>,
-    ) -> Result<(Replacement<R>, Vec<Note>), BootError> {
+    ) -> Result<(Replacement, Vec<Note>), BootError> {
         let [next, old] = config.next_and_old_dirs();
         emit_dir_removal(reader, &next, ops)?;
         emit_dir_removal(reader, &old, ops)?;
@@ -119,7 +119,7 @@ impl<R: Reader> Replacement<R> {
     /// Runs the next step, and emits its writes, if any. Must not be called after the last step.
     fn step(
         &mut self,
-        store: &RevisionLog<R>,
+        store: &RevisionLog,
         live_file_bytes: usize,
         ops: &mut Vec<DiskOp>,
     ) -> Result<(), BootError> {
@@ -198,7 +198,7 @@ impl PendingInstall {
     }
 }
 
-impl<R: Reader> Snapshots<R> {
+impl Snapshots {
     /// When the next step of the replacement may run. `None` if there is none or it is blocked.
     pub(crate) fn replacement_due(&self, turn: &Turn, work: &WriteQueues) -> Option<Time> {
         let install = work.install.as_ref()?;
@@ -212,7 +212,7 @@ impl<R: Reader> Snapshots<R> {
         &mut self,
         turn: &mut Turn,
         work: &mut WriteQueues,
-        backend: &Backend<R>,
+        backend: &Backend,
     ) {
         if self.replacement_due(turn, work).is_none_or(|due| due > turn.now) {
             return;
@@ -265,14 +265,14 @@ impl<R: Reader> Snapshots<R> {
     }
 
     /// Replaces the current state on disk with the received one, and loads it.
-    pub(crate) fn install<D: Disk>(
+    pub(crate) fn install(
         &mut self,
         turn: &mut Turn,
-        disk: &mut D,
-        backend: &Backend<R>,
+        disk: &mut dyn Disk,
+        backend: &Backend,
         own_terms: &Terms,
         install: &PendingInstall,
-    ) -> Result<(RevisionLog<R>, RestoredState), BootError> {
+    ) -> Result<(RevisionLog, RestoredState), BootError> {
         let (store, reader) = (&backend.log, backend.reader());
         let config = &turn.config;
 
@@ -311,13 +311,13 @@ impl<R: Reader> Snapshots<R> {
 }
 
 /// Renames the directories so that the next state replaces the current one.
-fn swap_directories<D: Disk, R: Reader>(
+fn swap_directories(
     config: &Config,
-    disk: &mut D,
+    disk: &mut dyn Disk,
     install: &PendingInstall,
-    new: Replacement<R>,
+    new: Replacement,
     has_store: bool,
-) -> Result<(RevisionLog<R>, RestoredState), BootError> {
+) -> Result<(RevisionLog, RestoredState), BootError> {
     let Replacement { source, keys, .. } = new;
     let [imported, old] = config.next_and_old_dirs();
     let (mut log, next) = match source {
@@ -340,13 +340,13 @@ fn swap_directories<D: Disk, R: Reader>(
 }
 
 /// Removes the old state, and builds the next one in its place.
-fn replace_in_place<D: Disk, R: Reader>(
+fn replace_in_place(
     turn: &mut Turn,
-    disk: &mut D,
-    reader: &R,
+    disk: &mut dyn Disk,
+    reader: &DiskReader,
     install: &PendingInstall,
     has_store: bool,
-) -> Result<(RevisionLog<R>, RestoredState), BootError> {
+) -> Result<(RevisionLog, RestoredState), BootError> {
     let config = &turn.config;
     if has_store {
         remove_store(disk, config)?;
@@ -362,9 +362,9 @@ fn replace_in_place<D: Disk, R: Reader>(
 }
 
 /// Schedules the removal of the replaced state.
-pub(crate) fn remove_old<D: Disk>(
+pub(crate) fn remove_old(
     config: &Config,
-    disk: &D,
+    disk: &dyn Disk,
     work: &mut WriteQueues,
 ) -> Result<(), BootError> {
     let [_, old] = config.next_and_old_dirs();
@@ -379,7 +379,7 @@ fn log_notes(turn: &mut Turn, notes: Vec<Note>) {
     }
 }
 
-fn check_index<R: Reader>(log: &RevisionLog<R>, install: &PendingInstall) -> Result<(), BootError> {
+fn check_index(log: &RevisionLog, install: &PendingInstall) -> Result<(), BootError> {
     let index = log.applied_index();
     let wanted = install.snapshot.index;
     if index == wanted.0 {
@@ -392,8 +392,8 @@ fn check_index<R: Reader>(log: &RevisionLog<R>, install: &PendingInstall) -> Res
 }
 
 /// Emits the removal of a directory with its files.
-fn emit_dir_removal<D: DiskRead>(
-    disk: &D,
+fn emit_dir_removal(
+    disk: &dyn DiskRead,
     dir: &FileName,
     ops: &mut Vec<DiskOp>,
 ) -> Result<(), BootError> {
@@ -406,7 +406,7 @@ fn emit_dir_removal<D: DiskRead>(
 }
 
 /// Removes what an interrupted replacement has left.
-pub(crate) fn clear_leftovers<D: Disk>(disk: &mut D, config: &Config) -> Result<(), BootError> {
+pub(crate) fn clear_leftovers(disk: &mut dyn Disk, config: &Config) -> Result<(), BootError> {
     let mut ops = Vec::new();
     for dir in config.next_and_old_dirs() {
         emit_dir_removal(disk, &dir, &mut ops)?;
@@ -416,7 +416,7 @@ pub(crate) fn clear_leftovers<D: Disk>(disk: &mut D, config: &Config) -> Result<
 
 /// Removes a store that a database on disk supersedes. It is renamed first, so that a crash leaves
 /// no remnant that looks like a corrupt store.
-pub(crate) fn remove_store<D: Disk>(disk: &mut D, config: &Config) -> Result<(), BootError> {
+pub(crate) fn remove_store(disk: &mut dyn Disk, config: &Config) -> Result<(), BootError> {
     clear_leftovers(disk, config)?;
     let from = config.rev_dir.clone();
     let [_, to] = config.next_and_old_dirs();
@@ -427,8 +427,8 @@ pub(crate) fn remove_store<D: Disk>(disk: &mut D, config: &Config) -> Result<(),
 
 /// Moves the store into quarantine for good, and returns its new name. It carries the marker, by
 /// which `nornutl recover` knows that it has another history than its peers.
-pub(crate) fn keep_contradicted_store<D: Disk>(
-    disk: &mut D,
+pub(crate) fn keep_contradicted_store(
+    disk: &mut dyn Disk,
     config: &Config,
 ) -> Result<FileName, DiskError> {
     write_marker(disk, config.contradicted_marker(), "")?;

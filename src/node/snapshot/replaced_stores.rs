@@ -17,7 +17,7 @@ const FREE_SPACE_FACTOR: u64 = 4;
 
 /// Moves the store into quarantine, and returns its new name. `None` if the disk has no space for
 /// that.
-pub(crate) fn keep<D: Disk>(disk: &mut D, config: &Config) -> Result<Option<FileName>, DiskError> {
+pub(crate) fn keep(disk: &mut dyn Disk, config: &Config) -> Result<Option<FileName>, DiskError> {
     // Without the marker, a recovery would take the store for an earlier state of the other side.
     let kept = write_marker(disk, config.replaced_marker(), "").and_then(|()| {
         quarantine::move_into_as(disk, &config.quarantine_dir(), &config.rev_dir, NAME)
@@ -36,7 +36,7 @@ pub(crate) struct ReplacedStore {
 }
 
 /// The stores in quarantine, the oldest first.
-pub(crate) fn list(disk: &impl DiskRead, config: &Config) -> Result<Vec<ReplacedStore>, DiskError> {
+pub(crate) fn list(disk: &dyn DiskRead, config: &Config) -> Result<Vec<ReplacedStore>, DiskError> {
     let quarantine = config.quarantine_dir();
     let mut stores = Vec::new();
 
@@ -62,13 +62,13 @@ pub(crate) fn first_to_remove(stores: Vec<ReplacedStore>, free: u64) -> Option<R
 }
 
 /// A disk that removes replaced stores when a write finds no space.
-pub(crate) struct ReclaimingDisk<'a, D> {
-    pub(crate) disk: &'a mut D,
+pub(crate) struct ReclaimingDisk<'a> {
+    pub(crate) disk: &'a mut dyn Disk,
     pub(crate) config: &'a Config,
     pub(crate) removed: Vec<FileName>,
 }
 
-impl<D: Disk> DiskRead for ReclaimingDisk<'_, D> {
+impl DiskRead for ReclaimingDisk<'_> {
     fn list(&self, dir: &FileName) -> Result<Vec<String>, DiskError> {
         self.disk.list(dir)
     }
@@ -82,7 +82,7 @@ impl<D: Disk> DiskRead for ReclaimingDisk<'_, D> {
     }
 }
 
-impl<D: Disk> Disk for ReclaimingDisk<'_, D> {
+impl Disk for ReclaimingDisk<'_> {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         loop {
             let result = self.disk.execute(op);
@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    fn write(disk: &mut impl Disk, dir: &FileName, len: u64) -> Result<(), DiskError> {
+    fn write(disk: &mut dyn Disk, dir: &FileName, len: u64) -> Result<(), DiskError> {
         let file = dir.join("segment");
 
         disk.execute(&DiskOp::MakeDir { dir: dir.clone() })?;
@@ -143,7 +143,7 @@ mod tests {
         disk.limit_bytes(Some(3_500));
 
         let mut disk = ReclaimingDisk { disk: &mut disk, config: &config, removed: Vec::new() };
-        let kept = |disk: &ReclaimingDisk<MemDisk>| disk.list(&config.quarantine_dir()).unwrap();
+        let kept = |disk: &ReclaimingDisk| disk.list(&config.quarantine_dir()).unwrap();
 
         write(&mut disk, &config.rev_dir, 1_200).unwrap();
         assert_eq!(kept(&disk), ["000002-replaced-rev", "contradicted-1-rev"]);

@@ -4,27 +4,26 @@
 //! The file that would be the received database holds their [`SegmentList`].
 
 use norn_storage::revlog::{LoadedBatch, RevisionLog, SegmentList, SegmentLoader};
-use norn_storage::{Disk, DiskOp, FileName};
+use norn_storage::{Disk, DiskOp, DiskReader, FileName};
 
 use super::validation::{DatabaseSummary, check_revision, check_row};
-use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::state::restored::{stored_cluster_version, stored_members};
 
 /// Received segments that are being verified.
-pub(crate) struct ReceivedSegments<R> {
-    pub(crate) loader: SegmentLoader<R>,
+pub(crate) struct ReceivedSegments {
+    pub(crate) loader: SegmentLoader,
     pub(crate) dir: FileName,
 }
 
-impl<R: Reader> ReceivedSegments<R> {
+impl ReceivedSegments {
     /// Opens the segments that `file` lists. `None` if the file is a database.
     pub(crate) fn open(
-        reader: &R,
+        reader: &DiskReader,
         config: &Config,
         file: &FileName,
-    ) -> Result<Option<ReceivedSegments<R>>, BootError> {
+    ) -> Result<Option<ReceivedSegments>, BootError> {
         let Some(list) = SegmentList::read(reader, file)? else { return Ok(None) };
 
         let options = config.revlog_options();
@@ -47,7 +46,7 @@ impl<R: Reader> ReceivedSegments<R> {
         Ok(Some(batch))
     }
 
-    fn load_all(mut self) -> Result<RevisionLog<R>, BootError> {
+    fn load_all(mut self) -> Result<RevisionLog, BootError> {
         while self.next_batch()?.is_some() {}
 
         Ok(self.loader.into_log())
@@ -67,11 +66,11 @@ impl<R: Reader> ReceivedSegments<R> {
     }
 
     /// Makes the segments the store, blocking until that is durable. There must be no store.
-    pub(crate) fn install<D: Disk>(
+    pub(crate) fn install(
         self,
-        disk: &mut D,
+        disk: &mut dyn Disk,
         config: &Config,
-    ) -> Result<RevisionLog<R>, BootError> {
+    ) -> Result<RevisionLog, BootError> {
         let from = self.dir.clone();
         let mut log = self.load_all()?;
 

@@ -9,11 +9,11 @@ use norn_storage::revlog::Table;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
+use crate::Error;
 use crate::backend::Backend;
 use crate::command::Command;
 use crate::command::cost::txn_cost;
 use crate::encoding::wire::{Header, Writer};
-use crate::{Error, Reader};
 
 /// Number of alarm counters above which those at zero are dropped. Clients choose the member ids in
 /// alarms, so their number is unbounded.
@@ -62,7 +62,7 @@ impl Alarms {
     }
 
     /// A member for which only full disks have raised NOSPACE, not the quota or an operator.
-    pub(crate) fn of_full_disks<R: Reader>(&self, backend: &Backend<R>) -> Option<NodeId> {
+    pub(crate) fn of_full_disks(&self, backend: &Backend) -> Option<NodeId> {
         let kind = pb::AlarmType::Nospace.into();
         self.out_of_space().find(|member| {
             let cause = backend.get(Table::Alarm, &alarm_key((member.0, kind)));
@@ -110,9 +110,9 @@ impl Alarms {
     }
 
     /// Applies the alarm request of `entry`, and returns the encoded response with `header`.
-    pub(crate) fn apply<R: Reader>(
+    pub(crate) fn apply(
         &mut self,
-        backend: &mut Backend<R>,
+        backend: &mut Backend,
         header: &Header,
         request: &pb::AlarmRequest,
         entry: &[u8],

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use norn_mvcc::{DeleteRequest, KeyRange, Op, PutRequest, TxnRequest};
 
+use crate::Error;
 use crate::auth::{Access, Caller, Credentials};
 use crate::ids::LeaseId;
 use crate::method::Method;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::{Error, Reader};
 
-impl<R: Reader> State<R> {
+impl State {
     /// The user of the current call. Empty while authentication is off. Using a simple token
     /// extends its lifetime.
     pub(crate) fn caller(&mut self, turn: &mut Turn) -> Result<Caller, Error> {

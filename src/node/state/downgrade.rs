@@ -4,7 +4,6 @@ use bytes::Bytes;
 use norn_proto::membershippb;
 use norn_storage::revlog::Table;
 
-use crate::Reader;
 use crate::encoding::wire::Writer;
 use crate::state::State;
 use crate::versions::short_version;
@@ -19,7 +18,7 @@ struct StoredDowngrade {
     enabled: bool,
 }
 
-impl<R: Reader> State<R> {
+impl State {
     /// The target version of the downgrade, if one is enabled.
     pub(crate) fn downgrade_target(&self) -> Option<String> {
         let row = self.backend.get(Table::Cluster, b"downgrade")?;

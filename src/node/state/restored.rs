@@ -10,7 +10,6 @@ use norn_raft::{Index, Term};
 use norn_storage::revlog::{InspectedLog, RevisionLog, Table};
 use prost::Message;
 
-use crate::Reader;
 use crate::auth::AuthStore;
 use crate::backend::Backend;
 use crate::config::Config;
@@ -38,10 +37,7 @@ pub(crate) struct RestoredState {
 
 impl RestoredState {
     /// Rebuilds the state from all revisions of a log.
-    pub(crate) fn scan<R: Reader>(
-        log: &RevisionLog<R>,
-        config: &Config,
-    ) -> Result<RestoredState, BootError> {
+    pub(crate) fn scan(log: &RevisionLog, config: &Config) -> Result<RestoredState, BootError> {
         let mut keys = KeyLoader::with_leases(log, config)?;
         keys.replay_log(log, None)?;
 
@@ -49,10 +45,7 @@ impl RestoredState {
     }
 
     /// Rebuilds the state that a start has found, from its index image if that is usable.
-    pub(crate) fn read<R: Reader>(
-        store: &InspectedLog<R>,
-        config: &Config,
-    ) -> Result<RestoredState, BootError> {
+    pub(crate) fn read(store: &InspectedLog, config: &Config) -> Result<RestoredState, BootError> {
         let log = store.log();
         let recovered = store.recovered();
         let mut keys = KeyLoader::with_leases(log, config)?;
@@ -75,8 +68,8 @@ impl RestoredState {
     }
 
     /// Completes the state from keys and leases that were already read.
-    pub(crate) fn from_keys<R: Reader>(
-        log: &RevisionLog<R>,
+    pub(crate) fn from_keys(
+        log: &RevisionLog,
         keys: KeyLoader,
     ) -> Result<RestoredState, BootError> {
         let meta = log.table(Table::Meta);
@@ -117,7 +110,7 @@ impl RestoredState {
     }
 }
 
-impl<R: Reader> State<R> {
+impl State {
     /// Marks the revisions of a finished compaction as dead again, unless a checkpoint has them.
     pub(crate) fn skip_finished_compaction(&mut self) {
         let log = &mut self.backend.log;
@@ -128,7 +121,7 @@ impl<R: Reader> State<R> {
     }
 
     /// Replaces the state with that of a received snapshot, stored in `log`.
-    pub(crate) fn replace(&mut self, log: RevisionLog<R>, new: RestoredState) {
+    pub(crate) fn replace(&mut self, log: RevisionLog, new: RestoredState) {
         let before = self.applied;
         let applied = Index(log.applied_index());
         assert!(applied >= before, "a snapshot of entry {applied} replaces entry {before}");
@@ -146,14 +139,12 @@ impl<R: Reader> State<R> {
     }
 }
 
-pub(crate) fn stored_cluster_version<R: Reader>(log: &RevisionLog<R>) -> Option<String> {
+pub(crate) fn stored_cluster_version(log: &RevisionLog) -> Option<String> {
     let version = log.table(Table::Cluster).get(&b"clusterVersion"[..])?;
     Some(String::from_utf8_lossy(&version).into_owned())
 }
 
-pub(super) fn stored_alarms<R: Reader>(
-    log: &RevisionLog<R>,
-) -> Result<BTreeSet<(u64, i32)>, BootError> {
+pub(super) fn stored_alarms(log: &RevisionLog) -> Result<BTreeSet<(u64, i32)>, BootError> {
     let decode = |(key, _)| match pb::AlarmMember::decode(key) {
         Ok(alarm) => Ok((alarm.member_id, alarm.alarm)),
         Err(error) => Err(BootError(format!("stored alarm: {error}"))),
@@ -161,13 +152,13 @@ pub(super) fn stored_alarms<R: Reader>(
     log.table(Table::Alarm).iter().map(decode).collect()
 }
 
-pub(super) fn stored_auth<R: Reader>(log: &RevisionLog<R>) -> Result<AuthStore, BootError> {
+pub(super) fn stored_auth(log: &RevisionLog) -> Result<AuthStore, BootError> {
     let values = |table| log.table(table).iter().map(|(_, value)| value);
     let get = |key: &[u8]| log.table(Table::Auth).get(key);
     AuthStore::read(get, values(Table::AuthUsers), values(Table::AuthRoles)).map_err(BootError)
 }
 
-pub(crate) fn stored_members<R: Reader>(log: &RevisionLog<R>) -> Result<Members, BootError> {
+pub(crate) fn stored_members(log: &RevisionLog) -> Result<Members, BootError> {
     let mut members = Vec::new();
     for (_, json) in log.table(Table::Members).iter() {
         let member = Member::from_json(&json)
@@ -198,10 +189,7 @@ impl KeyLoader {
         KeyLoader { index: KeyIndex::new(), lessor, last: 1, bytes: 0 }
     }
 
-    fn with_leases<R: Reader>(
-        log: &RevisionLog<R>,
-        config: &Config,
-    ) -> Result<KeyLoader, BootError> {
+    fn with_leases(log: &RevisionLog, config: &Config) -> Result<KeyLoader, BootError> {
         let mut keys = KeyLoader::new(config);
         for (_, value) in log.table(Table::Lease).iter() {
             keys.add_lease(value)?;
@@ -211,9 +199,9 @@ impl KeyLoader {
     }
 
     /// Loads the image of the revision `main`. The error says why it is unusable.
-    fn load_image<R: Reader>(
+    fn load_image(
         &mut self,
-        log: &RevisionLog<R>,
+        log: &RevisionLog,
         main: i64,
         image: &[u8],
     ) -> Result<(), &'static str> {
@@ -275,11 +263,7 @@ impl KeyLoader {
     }
 
     /// Adds the revisions after `image`, or all for `None`, up to the end of the log (`i64::MAX`).
-    fn replay_log<R: Reader>(
-        &mut self,
-        log: &RevisionLog<R>,
-        image: Option<i64>,
-    ) -> Result<(), BootError> {
+    fn replay_log(&mut self, log: &RevisionLog, image: Option<i64>) -> Result<(), BootError> {
         let mut failed = None;
         let from = (image.map_or(0, |main| main + 1), 0);
 

@@ -12,12 +12,11 @@ use prost::Message as _;
 use super::State;
 use super::alarms::Alarms;
 use super::restored::{stored_alarms, stored_auth, stored_cluster_version, stored_members};
-use crate::Reader;
 use crate::auth::AuthStore;
 use crate::error::boot::BootError;
 use crate::members::Members;
 
-impl<R: Reader> State<R> {
+impl State {
     /// A description of each part of the replicated state, by name.
     pub(crate) fn rows(&self) -> BTreeMap<String, String> {
         let State {

@@ -9,7 +9,6 @@ use super::outputs::TurnOutputs;
 use crate::config::MemberConfig;
 use crate::connections::threads::shared_node::SharedNode;
 use crate::log::Log;
-use crate::platform::runtime::disk::Reader;
 use crate::prometheus::MetricsPage;
 use crate::telemetry::audit::{
     self, AuditError, AuditLog, CloseOnDrop, Field, Origin, PeerDownload, Record,
@@ -36,7 +35,7 @@ struct Progress {
 }
 
 impl Progress {
-    fn of(node: &Node<Reader>) -> Progress {
+    fn of(node: &Node) -> Progress {
         Progress {
             applied_index: node.applied(),
             applied_entries: node.counters().proposals_applied,
@@ -64,7 +63,7 @@ impl Auditor {
     }
 
     /// Writes the audit records of a turn.
-    pub(super) fn record_turn(&self, node: &mut Node<Reader>, outputs: &TurnOutputs) {
+    pub(super) fn record_turn(&self, node: &mut Node, outputs: &TurnOutputs) {
         let mut auditing = self.auditing.borrow_mut();
         let Some(Auditing { log, progress }) = &mut *auditing else { return };
 
@@ -159,7 +158,7 @@ impl Auditor {
 }
 
 /// The record of a call, or `None` if the call is not audited.
-fn describe(node: &Node<Reader>, info: &RequestInfo, result: impl ToString) -> Option<Record> {
+fn describe(node: &Node, info: &RequestInfo, result: impl ToString) -> Option<Record> {
     if *info.credentials() == Credentials::Server {
         return None;
     }

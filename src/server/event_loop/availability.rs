@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use norn_node::{Error, Method, Node, NodeInput, Reader, Time};
+use norn_node::{Error, Method, Node, NodeInput, Time};
 
 use super::driver::EventLoop;
 use super::outputs::TurnOutputs;
@@ -86,12 +86,7 @@ impl Availability {
     /// Updates the availability at the end of a turn. Watch streams would stay silent on an
     /// unavailable member, so they are ended. etcd's client resumes them on its next endpoint after
     /// any `Unavailable` except "no leader".
-    pub(super) fn update<R: Reader>(
-        &self,
-        event_loop: &EventLoop,
-        node: &Node<R>,
-        outputs: &mut TurnOutputs,
-    ) {
+    pub(super) fn update(&self, event_loop: &EventLoop, node: &Node, outputs: &mut TurnOutputs) {
         let is_unavailable = !node.serves_clients();
         let was_unavailable = self.is_unavailable.replace(is_unavailable);
         let needs_update = was_unavailable || is_unavailable;

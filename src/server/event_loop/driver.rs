@@ -180,7 +180,7 @@ impl EventLoop {
     /// can read the node.
     pub(super) fn turn<T>(
         &self,
-        inspect: impl FnOnce(&mut Node<Reader>, &mut TurnOutputs) -> T,
+        inspect: impl FnOnce(&mut Node, &mut TurnOutputs) -> T,
     ) -> TurnEnd<T> {
         let mut outputs = self.outputs.borrow_mut();
         let mut node = self.node.lock_for_turn();
@@ -257,7 +257,7 @@ impl EventLoop {
     }
 
     /// Sends the watch responses of a turn, and updates the charges for the streams' watchers.
-    fn flush_watch_streams(&self, node: &Node<Reader>, outputs: &mut TurnOutputs) {
+    fn flush_watch_streams(&self, node: &Node, outputs: &mut TurnOutputs) {
         let TurnOutputs { dirty_streams, streams, .. } = outputs;
         for stream in dirty_streams.drain(..) {
             let Some(sender) = streams.get_mut(&stream) else { continue };
@@ -302,7 +302,7 @@ impl EventLoop {
 }
 
 /// Completes the recording of a turn. If that fails, this stops the recorder and returns the error.
-fn record_turn(flight: &mut Option<Box<Recorder>>, node: &Node<Reader>) -> Option<String> {
+fn record_turn(flight: &mut Option<Box<Recorder>>, node: &Node) -> Option<String> {
     let error = flight.as_mut()?.finish_turn(node).err()?;
     flight.take()?.abort();
     Some(error.to_string())

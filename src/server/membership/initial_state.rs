@@ -6,7 +6,7 @@
 
 use http::{HeaderMap, HeaderName};
 pub(crate) use norn_membership::EMPTY_INITIAL_STATE as EMPTY;
-use norn_node::{Node, Reader};
+use norn_node::Node;
 use norn_raft::{Index, Term};
 
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-norn-initial-state");
@@ -15,7 +15,7 @@ pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-norn-initial-st
 const INITIAL_TERM: Term = Term(1);
 
 /// The initial state of a node that has just been opened, if its files still show it.
-pub(crate) fn find<R: Reader>(node: &Node<R>) -> Option<u64> {
+pub(crate) fn find(node: &Node) -> Option<u64> {
     // Once a leader has written to the log, only a log that begins at index 1 is known to have
     // begun with an empty store.
     if node.log_origin().is_none() {
@@ -45,7 +45,7 @@ pub(crate) fn find<R: Reader>(node: &Node<R>) -> Option<u64> {
 
 /// Whether a peer's log could be continued from the beginning of this member's log. Once that
 /// beginning is compacted, the peer gets a snapshot, which replaces whatever state it has.
-pub(crate) fn is_relevant<R: Reader>(node: &Node<R>) -> bool {
+pub(crate) fn is_relevant(node: &Node) -> bool {
     let raft = node.raft();
     let has_beginning = raft.term_at(raft.first_index().prev()) <= Some(INITIAL_TERM);
 

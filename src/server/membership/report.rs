@@ -1,7 +1,7 @@
 //! What a member reports about itself, while it runs and before its node is open.
 
 use norn_membership::{Activity, Lineage, Position};
-use norn_node::{Command, Inspection, LogOrigin, Node, Reader};
+use norn_node::{Command, Inspection, LogOrigin, Node};
 use norn_raft::{Entry, EntryKind, Index};
 
 use super::protocol::{Cluster, Details, Directory, Report};
@@ -55,7 +55,7 @@ pub(crate) fn of_running(core: &Core, config: &MemberConfig, sender: u64) -> Rep
 
 /// Counts the stored entries that are not applied, and may change keys. Under a leader they do not
 /// matter, because no new cluster serves beside one.
-fn unapplied_writes<R: Reader>(node: &Node<R>) -> i64 {
+fn unapplied_writes(node: &Node) -> i64 {
     let log = node.raft().storage();
     let first = Index(node.applied()).next().max(log.first_index());
     if node.live_leader().is_some() || first > log.last_index() {
@@ -77,8 +77,8 @@ fn may_change_keys(entry: &Entry) -> bool {
 }
 
 /// The report of a member whose node is not open, or `None` if its directory is empty.
-pub(crate) fn of_inspected<R: Reader>(
-    inspection: &Inspection<R>,
+pub(crate) fn of_inspected(
+    inspection: &Inspection,
     config: &MemberConfig,
     lineage: &Lineage,
     activity: Activity,

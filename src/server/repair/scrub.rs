@@ -261,7 +261,7 @@ async fn prepare_rebuild(core: &Core) -> Result<(), RepairError> {
     rebuild::check_space(core).await.map_err(RepairError::NoSpace)?;
 
     let config = core.with_node(|node| node.config().clone());
-    let wal = core.with_node(|node| node.synced_wal(core.reader()));
+    let wal = core.with_node(|node| node.synced_wal());
     let in_wal = disk::in_background(move |_| Inspection::can_rebuild_from_wal(&wal, &config));
     if in_wal.await == Ok(true) {
         return Ok(());

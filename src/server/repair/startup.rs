@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use norn_node::{BootError, Config, Inspection};
-use norn_storage::{Disk as _, DiskError, DiskOp, REMEDY};
+use norn_storage::{Disk as _, DiskError, DiskOp, DiskReader, REMEDY};
 
 use super::transfer::{self, FetchError, SnapshotFetcher};
 use crate::config::MemberConfig;
@@ -64,7 +64,7 @@ impl Startup<'_> {
         &self,
         disk: &mut Disk,
         wake: &Notify,
-    ) -> Result<Inspection<Reader>, StartupError> {
+    ) -> Result<Inspection, StartupError> {
         let reader = disk.reader();
         let inspection = self.inspect_once(&reader)?;
         let (Some(reason), Some((member, cluster))) =
@@ -103,8 +103,8 @@ impl Startup<'_> {
         }
     }
 
-    fn inspect_once(&self, reader: &Reader) -> Result<Inspection<Reader>, StartupError> {
-        let inspection = Inspection::new(reader.clone(), self.node_config);
+    fn inspect_once(&self, reader: &Reader) -> Result<Inspection, StartupError> {
+        let inspection = Inspection::new(DiskReader::new(reader.clone()), self.node_config);
         let inspection = inspection.map_err(|error| self.with_directories(error))?;
         if let Some((id, _)) = inspection.ids() {
             membership::check_directory(self.config, id, inspection.members())?;
@@ -121,7 +121,7 @@ impl Startup<'_> {
         member: u64,
         cluster: u64,
         damage: &str,
-    ) -> Result<Inspection<Reader>, StartupError> {
+    ) -> Result<Inspection, StartupError> {
         segment_directories::remove_incomplete(&self.config.data_dir, reader).await;
 
         let fetcher = SnapshotFetcher {

@@ -15,7 +15,6 @@ use crate::membership::auto::holding::{NewCluster, survey_as_stopped};
 use crate::membership::protocol::{self, Report};
 use crate::membership::report;
 use crate::membership::survey::{claimed_urls, data_of, own_urls};
-use crate::platform::runtime::disk::Reader;
 
 /// How the start continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +32,7 @@ pub(super) struct Gate<'a> {
     /// The state of a member that may wait for its peers. `None` with `--initial-cluster-state=new`
     /// and `existing`, with which a member never waits.
     pub(super) applicant: Option<&'a Applicant>,
-    pub(super) inspection: &'a Inspection<Reader>,
+    pub(super) inspection: &'a Inspection,
     /// Whether a peer has told this process that its member was removed.
     pub(super) is_removed: bool,
 }

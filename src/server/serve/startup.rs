@@ -33,7 +33,7 @@ use crate::membership::{self, discovery, initial_state, lineage, monitor};
 use crate::peer_api::version_limit;
 use crate::peers::Transport;
 use crate::platform::disk::DiskMetrics;
-use crate::platform::runtime::disk::{Disk, Reader};
+use crate::platform::runtime::disk::Disk;
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::time::{self, Instant};
 use crate::platform::runtime::{self, task};
@@ -73,7 +73,7 @@ struct Prepared {
     disk: Disk,
     /// The disk notifies this of its completions.
     wake: Arc<Notify>,
-    inspection: Inspection<Reader>,
+    inspection: Inspection,
     /// The configuration, with the initial cluster if discovery has found it.
     config: Rc<MemberConfig>,
     entry: Entry,
@@ -215,7 +215,7 @@ impl Opening<'_> {
         startup: &Startup<'_>,
         disk: &mut Disk,
         wake: &Notify,
-    ) -> Result<Inspection<Reader>, ServeError> {
+    ) -> Result<Inspection, ServeError> {
         let mut inspection = startup.inspect(disk, wake).await?;
         let Some(applicant) = &self.applicant else { return Ok(inspection) };
         applicant.release_report();
@@ -253,7 +253,7 @@ impl Opening<'_> {
     async fn decide(
         &self,
         startup: &Startup<'_>,
-        inspection: &Inspection<Reader>,
+        inspection: &Inspection,
         lineage: &mut Lineage,
     ) -> Result<Option<(Rc<MemberConfig>, Entry)>, ServeError> {
         let Startup { config, dialer, log, .. } = *startup;
@@ -365,7 +365,7 @@ impl Opening<'_> {
     /// lineage if that has changed it, and returns the node's initial state.
     fn record_start(
         &self,
-        node: &Node<Reader>,
+        node: &Node,
         disk: &mut Disk,
         lineage: &mut Lineage,
     ) -> Result<Option<u64>, DiskError> {
@@ -550,7 +550,7 @@ async fn with_initial_cluster(
     Ok(Rc::new(config.clone()))
 }
 
-fn log_identity(log: &Log, node: &Node<Reader>, is_initialized: bool) {
+fn log_identity(log: &Log, node: &Node, is_initialized: bool) {
     let text = if is_initialized { "restarting local member" } else { "starting local member" };
     log.info(
         text,

@@ -27,12 +27,11 @@ pub(crate) use turns::{RequestInfo, TurnMetrics};
 use norn_node::Node;
 
 pub(crate) use crate::platform::disk::DiskMetrics;
-use crate::platform::runtime::disk::Reader;
 use crate::prometheus::{Histogram, MetricsPage};
 
 /// Everything that the metrics are collected from.
 pub(crate) struct MetricSources<'a> {
-    pub node: &'a Node<Reader>,
+    pub node: &'a Node,
     pub turns: &'a TurnMetrics,
     pub disk: &'a DiskMetrics,
     pub grpc: &'a GrpcMetrics,

@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{CallId, Node, Reader};
+use norn_node::{CallId, Node};
 use norn_raft::Index;
 use tracing::Dispatch;
 use tracing::dispatcher::with_default;
@@ -169,12 +169,7 @@ impl RequestTracer {
 
     /// Updates all traced requests after a turn. `began` is the start of the turn, and `disk_done`
     /// is when the disk finished its last work for it.
-    pub(crate) fn record_turn<R: Reader>(
-        &self,
-        began: Instant,
-        disk_done: Instant,
-        node: &Node<R>,
-    ) {
+    pub(crate) fn record_turn(&self, began: Instant, disk_done: Instant, node: &Node) {
         let raft = node.raft();
         let has_grown = self.log_end.replace(raft.last_index()) < raft.last_index();
         for traced in self.traced.borrow_mut().values_mut() {

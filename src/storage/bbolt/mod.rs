@@ -134,14 +134,14 @@ impl PageSource for Bytes {
 }
 
 /// A file of a disk.
-pub struct FileSource<'a, D> {
+pub struct FileSource<'a> {
     /// The disk that holds the file.
-    pub disk: &'a D,
+    pub disk: &'a dyn DiskRead,
     /// The file's path.
     pub file: FileName,
 }
 
-impl<D: DiskRead> PageSource for FileSource<'_, D> {
+impl PageSource for FileSource<'_> {
     fn length(&self) -> Result<u64, BoltError> {
         let missing = || DiskError::NotFound { file: self.file.clone() };
         Ok(self.disk.len(&self.file)?.ok_or_else(missing)?)

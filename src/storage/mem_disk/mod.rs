@@ -32,7 +32,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use crate::disk::{
-    BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName,
+    BatchId, Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, DiskReader,
+    FileName,
 };
 use damage::MediaFaults;
 pub use damage::MisdirectedWrite;
@@ -90,6 +91,11 @@ impl MemDisk {
     /// Creates an empty disk without faults.
     pub fn new() -> MemDisk {
         MemDisk::with_tree(FileTree::new())
+    }
+
+    /// A handle that reads this disk.
+    pub fn reader(&self) -> DiskReader {
+        DiskReader::new(self.clone())
     }
 
     fn with_tree(tree: FileTree) -> MemDisk {

@@ -24,7 +24,7 @@ pub(super) fn has_other_salt(name: SegmentName, chain: u32, salt: u32) -> bool {
 /// Whether a segment is intact, but is not the one that had the value `chain` at the offset `end`.
 /// Damage is no evidence of that, and is left to the checksums of the records.
 pub(super) fn is_other_segment(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     file: &FileName,
     name: SegmentName,
     end: u64,

@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_knobs::sometimes;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{DiskOp, DiskRead, FileName};
+use crate::disk::{DiskOp, FileName};
 
 use super::checkpoint_state::{LiveFileWrite, PendingCheckpoint, PendingSegment};
 use super::gc_run::GcRun;
@@ -101,7 +101,7 @@ pub(super) fn index_file(dir: &FileName, main: i64) -> FileName {
     FileName::new(format!("{dir}/index-{main:016x}.idx"))
 }
 
-impl<R: DiskRead> RevisionLog<R> {
+impl RevisionLog {
     /// Emits a durable checkpoint of everything appended or marked dead so far. Returns `None`
     /// while another checkpoint or the last step of a garbage collection is in flight: retry once
     /// that is acknowledged.

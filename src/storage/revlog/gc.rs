@@ -11,7 +11,7 @@
 use bytes::{BufMut, BytesMut};
 use norn_knobs::sometimes;
 
-use crate::disk::{DiskOp, DiskRead, FileName};
+use crate::disk::{DiskOp, FileName};
 
 use super::OnMiss;
 use super::gc_run::{GcRun, GcStage};
@@ -29,7 +29,7 @@ const AGGRESSIVE_DEAD_DIVISOR: u64 = 16;
 /// sixth larger than the live data, and three bytes are copied for each that is freed.
 const EAGER_DEAD_DIVISOR: u64 = 4;
 
-impl<R: DiskRead> RevisionLog<R> {
+impl RevisionLog {
     /// Runs one bounded GC step: copies about `budget_bytes` of live records, or removes files. The
     /// log stays readable. A corrupt record ends the run with an error, and its segment is left
     /// alone.

@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_knobs::{Knob, sometimes};
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{DiskOp, DiskRead, FileName};
+use crate::disk::{DiskOp, DiskRead, DiskReader, FileName};
 use crate::gather::GatherBuffer;
 
 use self::scan::PausedScan;
@@ -28,7 +28,7 @@ use super::{AppendId, Batch, OnMiss, RevLogError, RevLogOptions, Rows, Table, Ta
 /// in flight, and few enough that the first is still cached when it is read.
 const PREFETCH_BATCH: Knob<usize> = Knob::new(32, 1..=4);
 
-/// The revision log. `R` is a handle of the disk for reads.
+/// The revision log.
 ///
 /// ```text
 ///   segments:  [collected 0..=4] [5 sealed] [6 sealed] [7 active]
@@ -39,8 +39,8 @@ const PREFETCH_BATCH: Knob<usize> = Knob::new(32, 1..=4);
 ///
 /// All operations go to one queue (Bulk), in the order they were emitted. Reads need `&self` only
 /// and may run on several threads.
-pub struct RevisionLog<R> {
-    pub(super) reader: R,
+pub struct RevisionLog {
+    pub(super) reader: DiskReader,
     pub(super) dir: FileName,
     pub(super) opts: RevLogOptions,
     /// A random number that distinguishes this log's files from another log's. 0: none, because an
@@ -161,9 +161,9 @@ const CACHED_RECORD_BYTES_MAX: Knob<usize> = Knob::new(64 << 10, 40..=400);
 /// Assumed length of a record, until a full segment has shown how many fit.
 const RECORD_BYTES_GUESS: Knob<u64> = Knob::new(256, 24..=64);
 
-impl<R: DiskRead> RevisionLog<R> {
+impl RevisionLog {
     /// A log without segments or files. The caller must add the active segment.
-    pub(super) fn empty(reader: R, dir: FileName, opts: RevLogOptions) -> RevisionLog<R> {
+    pub(super) fn empty(reader: DiskReader, dir: FileName, opts: RevLogOptions) -> RevisionLog {
         assert!(
             opts.segment_bytes <= 1 << 30,
             "segments of at most 1 GiB, not {}",

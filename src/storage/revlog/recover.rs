@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::{Buf, Bytes};
 use norn_knobs::{Knob, sometimes};
 
-use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
+use crate::disk::{Disk, DiskError, DiskOp, DiskRead, DiskReader, FileName};
 use crate::quarantine;
 use crate::rewrite_unsynced::rewrite_range;
 
@@ -23,8 +23,8 @@ use super::{
 };
 
 /// A revision log that was read and not changed. It can be read from, but not appended to.
-pub struct InspectedLog<R> {
-    log: RevisionLog<R>,
+pub struct InspectedLog {
+    log: RevisionLog,
     recovered: Recovered,
     /// Entries of the directory.
     names: Vec<String>,
@@ -34,15 +34,15 @@ pub struct InspectedLog<R> {
     outdated_image: Option<(i64, Bytes)>,
 }
 
-impl<R: DiskRead> InspectedLog<R> {
+impl InspectedLog {
     /// Reads the log in `dir`. `None`: there is none. `reader` is a second handle of the same disk,
     /// kept for reads.
     pub fn read(
-        disk: &impl DiskRead,
-        reader: R,
+        disk: &dyn DiskRead,
+        reader: DiskReader,
         dir: FileName,
         opts: RevLogOptions,
-    ) -> Result<Option<InspectedLog<R>>, RevLogError> {
+    ) -> Result<Option<InspectedLog>, RevLogError> {
         if !exists(disk, &dir)? {
             return Ok(None);
         }
@@ -83,7 +83,7 @@ impl<R: DiskRead> InspectedLog<R> {
     }
 
     /// The log, for reads.
-    pub fn log(&self) -> &RevisionLog<R> {
+    pub fn log(&self) -> &RevisionLog {
         &self.log
     }
 
@@ -110,9 +110,9 @@ impl<R: DiskRead> InspectedLog<R> {
     /// is not an error.
     pub fn open(
         self,
-        disk: &mut impl Disk,
+        disk: &mut dyn Disk,
         quarantine: Option<&FileName>,
-    ) -> Result<(RevisionLog<R>, Vec<FileName>), RevLogError> {
+    ) -> Result<(RevisionLog, Vec<FileName>), RevLogError> {
         let mut kept = Vec::new();
 
         // Rewrite these bytes, so that the next checkpoint's sync covers them.
@@ -147,7 +147,7 @@ impl<R: DiskRead> InspectedLog<R> {
     /// new names to `kept`.
     fn quarantine_discarded(
         &self,
-        disk: &mut impl Disk,
+        disk: &mut dyn Disk,
         dir: &FileName,
         kept: &mut Vec<FileName>,
     ) -> Result<(), DiskError> {
@@ -171,15 +171,15 @@ impl<R: DiskRead> InspectedLog<R> {
     }
 }
 
-impl<R: DiskRead> RevisionLog<R> {
+impl RevisionLog {
     /// Opens the log in `dir`, or makes an empty one. `reader` is a second handle of the same disk,
     /// kept for reads. A torn tail is dropped. To keep it, use [`InspectedLog::open`].
     pub fn open(
-        disk: &mut impl Disk,
-        reader: R,
+        disk: &mut dyn Disk,
+        reader: DiskReader,
         dir: FileName,
         opts: RevLogOptions,
-    ) -> Result<(RevisionLog<R>, Recovered), RevLogError> {
+    ) -> Result<(RevisionLog, Recovered), RevLogError> {
         let file = checkpoint::checkpoint_file(&dir);
         if disk.len(&file)?.is_none() {
             // The salt 0 means that the log has no salt.
@@ -197,12 +197,12 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Creates an empty log with a durable checkpoint in `dir`, which must not hold one. `salt`
     /// distinguishes its files from another log's, so it should be random.
     pub fn create(
-        disk: &mut impl Disk,
-        reader: R,
+        disk: &mut dyn Disk,
+        reader: DiskReader,
         dir: FileName,
         opts: RevLogOptions,
         salt: u32,
-    ) -> Result<RevisionLog<R>, RevLogError> {
+    ) -> Result<RevisionLog, RevLogError> {
         if exists(disk, &dir)? {
             let file = checkpoint::checkpoint_file(&dir);
             let reason = "a revision log exists already".to_owned();
@@ -221,12 +221,12 @@ impl<R: DiskRead> RevisionLog<R> {
     /// [`RevisionLog::create`]. It accepts appends immediately. When the operations complete, pass
     /// the ticket to [`RevisionLog::complete_checkpoint`].
     pub fn begin_create(
-        reader: R,
+        reader: DiskReader,
         dir: FileName,
         opts: RevLogOptions,
         salt: u32,
         ops: &mut Vec<DiskOp>,
-    ) -> (RevisionLog<R>, CheckpointTicket) {
+    ) -> (RevisionLog, CheckpointTicket) {
         ops.push(DiskOp::MakeDir { dir: dir.clone() });
         let mut log = RevisionLog::empty(reader, dir, opts);
         log.salt = salt;
@@ -268,7 +268,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// the segments in the directory, and `file` names the checkpoint in errors.
     fn load_segments(
         &mut self,
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         manifest: &Manifest,
         files: &[SegmentName],
         file: &FileName,
@@ -321,7 +321,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// slots from its `.live` file. With `NO_VERSION` there is no such file, and no slot is loaded.
     fn load_segment(
         &mut self,
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         listed: &ManifestSegment,
         name: SegmentName,
         live_version: u32,
@@ -390,7 +390,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// because they may not be durable. Returns the torn tail to truncate, if any.
     fn replay_batches(
         &mut self,
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         manifest: &Manifest,
         files: &[SegmentName],
         unsynced: &mut Vec<(FileName, Range<u64>)>,
@@ -483,7 +483,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// stores the last of their errors in `recovered`.
     fn load_image(
         &mut self,
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         names: &[String],
         dead_count: u64,
         recovered: &mut Recovered,
@@ -538,7 +538,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// come back and match by chance.
     fn remove_unreferenced_files(
         &self,
-        disk: &mut impl Disk,
+        disk: &mut dyn Disk,
         names: &[String],
     ) -> Result<(), RevLogError> {
         let mut wanted = BTreeSet::new();
@@ -594,7 +594,7 @@ pub fn is_own_file(name: &str) -> bool {
 
 /// Whether `dir` holds a log. Segments without a checkpoint are damage, except the empty first one
 /// of an interrupted creation.
-fn exists(disk: &impl DiskRead, dir: &FileName) -> Result<bool, RevLogError> {
+fn exists(disk: &dyn DiskRead, dir: &FileName) -> Result<bool, RevLogError> {
     let file = checkpoint::checkpoint_file(dir);
     if disk.len(&file)?.is_some() {
         return Ok(true);
@@ -650,10 +650,7 @@ const CHUNK_BYTES: Knob<usize> = Knob::new(1 << 20, 64..=1_000);
 
 impl BatchReader {
     /// Begins at the end of the known part of the segment.
-    pub(super) fn open(
-        disk: &impl DiskRead,
-        segment: &Segment,
-    ) -> Result<BatchReader, RevLogError> {
+    pub(super) fn open(disk: &dyn DiskRead, segment: &Segment) -> Result<BatchReader, RevLogError> {
         let file = segment.file.clone();
         let file_bytes = disk.len(&file)?.unwrap_or(0);
         let offset = segment.bytes;
@@ -664,7 +661,7 @@ impl BatchReader {
     /// The next batch with its header. Returns `None` at the end of the valid chain.
     pub(super) fn next(
         &mut self,
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
     ) -> Result<Option<(BatchHeader, Bytes)>, RevLogError> {
         let Some(header) = self.bytes(disk, BATCH_HEADER_BYTES as u64)? else {
             return Ok(None);
@@ -687,7 +684,7 @@ impl BatchReader {
 
     /// The next `len` bytes of the file, if it has that many. Refills the buffer if necessary, but
     /// does not advance `offset`.
-    fn bytes(&mut self, disk: &impl DiskRead, len: u64) -> Result<Option<Bytes>, RevLogError> {
+    fn bytes(&mut self, disk: &dyn DiskRead, len: u64) -> Result<Option<Bytes>, RevLogError> {
         if len > self.file_bytes.saturating_sub(self.offset) {
             return Ok(None);
         }

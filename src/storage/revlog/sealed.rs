@@ -98,7 +98,7 @@ impl SealedWriter {
 
 /// The body of a sealed file.
 pub(super) fn read(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     file: &FileName,
     magic: [u8; 8],
 ) -> Result<Bytes, RevLogError> {
@@ -110,7 +110,7 @@ pub(super) fn read(
 
 /// Checks a sealed file, reading `chunk_bytes` at a time. The chunks go to `visit` unverified.
 pub(super) fn visit_body(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     file: &FileName,
     magic: [u8; 8],
     chunk_bytes: usize,

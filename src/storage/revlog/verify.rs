@@ -38,7 +38,7 @@ enum Content {
     },
 }
 
-impl<R: DiskRead> RevisionLog<R> {
+impl RevisionLog {
     /// The files that a start would read, except those that a checkpoint is replacing.
     pub(crate) fn file_checks(&self) -> Vec<(FileName, FileCheck)> {
         let sealed = |magic| FileCheck(Content::Sealed { magic });
@@ -96,7 +96,7 @@ impl<R: DiskRead> RevisionLog<R> {
 
 impl FileCheck {
     /// Reads `file` and verifies its checksums, including those that cover dead records.
-    pub(crate) fn verify(&self, disk: &impl DiskRead, file: &FileName) -> Result<(), RevLogError> {
+    pub(crate) fn verify(&self, disk: &dyn DiskRead, file: &FileName) -> Result<(), RevLogError> {
         let (name, written) = match self.0 {
             Content::Sealed { magic } => {
                 return sealed::visit_body(disk, file, magic, CHUNK_BYTES.get(), &mut drop);
@@ -132,7 +132,7 @@ impl FileCheck {
     }
 
     /// Verifies that a segment is not that of another store, whose checksums are right too.
-    fn verify_owner(&self, disk: &impl DiskRead, file: &FileName) -> Result<(), RevLogError> {
+    fn verify_owner(&self, disk: &dyn DiskRead, file: &FileName) -> Result<(), RevLogError> {
         if let Content::Segment { name, written, chain: Some(chain), .. } = self.0
             && binding::is_other_segment(disk, file, name, written, chain)?
         {
@@ -144,7 +144,7 @@ impl FileCheck {
     /// Verifies only the live records whose writes have completed. Files other than segments pass.
     pub(crate) fn verify_live_revisions(
         &self,
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         file: &FileName,
     ) -> Result<(), RevLogError> {
         let Content::Segment { written, slots, .. } = &self.0 else { return Ok(()) };
@@ -160,16 +160,16 @@ impl FileCheck {
 }
 
 /// Reads the first `end` bytes of a file forwards, in chunks.
-struct ChunkedReader<'a, D> {
-    disk: &'a D,
+struct ChunkedReader<'a> {
+    disk: &'a dyn DiskRead,
     file: &'a FileName,
     end: u64,
     chunk: Bytes,
     chunk_at: u64,
 }
 
-impl<'a, D: DiskRead> ChunkedReader<'a, D> {
-    fn new(disk: &'a D, file: &'a FileName, end: u64) -> ChunkedReader<'a, D> {
+impl<'a> ChunkedReader<'a> {
+    fn new(disk: &'a dyn DiskRead, file: &'a FileName, end: u64) -> ChunkedReader<'a> {
         ChunkedReader { disk, file, end, chunk: Bytes::new(), chunk_at: 0 }
     }
 

@@ -65,7 +65,7 @@ impl Wal {
     /// The segment was purged, or is damaged.
     pub fn try_read_entries(
         &self,
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         cursor: &mut WalCursor,
         visit: &mut dyn FnMut(WalEntry) -> ControlFlow<()>,
     ) -> Result<WalRead, WalError> {
@@ -112,7 +112,7 @@ impl Wal {
 
 /// Reads a step's bytes, or more if the first frame is longer. `None`: they are being prefetched.
 fn read_frames(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     file: &FileName,
     offset: u64,
 ) -> Result<Option<Bytes>, WalError> {

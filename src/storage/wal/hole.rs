@@ -20,7 +20,7 @@ use super::{WalError, WalHardState};
 
 /// Whether the records after `from` prove that the bytes at `from` had been synced.
 pub(super) fn was_synced(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     file: &FileName,
     from: u64,
     file_bytes: u64,

@@ -23,7 +23,7 @@ pub struct InspectedWal {
 impl InspectedWal {
     /// Reads the entries after `start`.
     pub fn read(
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         dir: &FileName,
         start: WalPosition,
     ) -> Result<InspectedWal, WalError> {
@@ -53,7 +53,7 @@ impl InspectedWal {
     }
 
     /// Whether the marked record is in this WAL, or in a segment that was purged from it.
-    pub fn contains(&self, disk: &impl DiskRead, mark: WalMark) -> Result<bool, WalError> {
+    pub fn contains(&self, disk: &dyn DiskRead, mark: WalMark) -> Result<bool, WalError> {
         let last = self.segments.last().expect("a tail was read");
         if (mark.sequence, mark.offset) >= (last.sequence, self.tail.offset) {
             return Ok(false);
@@ -80,7 +80,7 @@ impl InspectedWal {
 
 /// Checks the bytes after the last intact record. Anything but zeros is damage, or a torn write,
 /// which is noted in `tail`.
-pub(super) fn check_end(disk: &impl DiskRead, tail: &mut Tail) -> Result<(), WalError> {
+pub(super) fn check_end(disk: &dyn DiskRead, tail: &mut Tail) -> Result<(), WalError> {
     if scan::is_zero(disk, &tail.file, tail.offset, tail.file_bytes)? {
         return Ok(());
     }
@@ -97,7 +97,7 @@ pub(super) fn check_end(disk: &impl DiskRead, tail: &mut Tail) -> Result<(), Wal
 /// The newest committed snapshot record with an index of at most `index`. Reads segments from the
 /// newest backwards, so that damage in one that is no longer needed does not prevent a start.
 pub(super) fn newest_snapshot(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     dir: &FileName,
     index: u64,
 ) -> Result<Option<WalSnapshot>, WalError> {
@@ -128,7 +128,7 @@ pub(super) fn newest_snapshot(
 
 /// The snapshot records of these segments, and the commit index of their last state.
 pub(super) fn snapshots_in(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     dir: &FileName,
     segments: &[SegmentName],
 ) -> Result<(Vec<WalSnapshot>, Option<u64>), WalError> {

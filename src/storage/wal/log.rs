@@ -91,14 +91,14 @@ const AVERAGED_SYNCS: u64 = 32;
 
 impl Wal {
     /// Whether there is any segment.
-    pub fn exists(disk: &impl DiskRead, dir: &FileName) -> Result<bool, WalError> {
+    pub fn exists(disk: &dyn DiskRead, dir: &FileName) -> Result<bool, WalError> {
         Ok(disk.list(dir)?.iter().any(|name| name.ends_with(".wal")))
     }
 
     /// Creates a WAL that holds `metadata` and the empty snapshot. Creation is atomic: the segment
     /// is renamed into place after it is synced. Other files in `dir` are left alone.
     pub fn create(
-        disk: &mut impl Disk,
+        disk: &mut dyn Disk,
         dir: FileName,
         metadata: Bytes,
         opts: WalOptions,
@@ -155,7 +155,7 @@ impl Wal {
     /// Opens the WAL for appending and replays the entries after `start`. A torn tail is backed up
     /// if there is space, and truncated.
     pub fn open(
-        disk: &mut impl Disk,
+        disk: &mut dyn Disk,
         dir: FileName,
         start: WalPosition,
         opts: WalOptions,
@@ -166,7 +166,7 @@ impl Wal {
 
     /// The writing half of [`Wal::open`]. The files must not have changed since they were read.
     pub fn open_inspected(
-        disk: &mut impl Disk,
+        disk: &mut dyn Disk,
         inspected: InspectedWal,
         opts: WalOptions,
     ) -> Result<(Wal, Replay), WalError> {
@@ -220,7 +220,7 @@ impl Wal {
     }
 
     /// Makes the records that were read durable, and fills the rest of the file with zeros.
-    fn repair_and_sync_tail(&mut self, disk: &mut impl Disk, tail: &Tail) -> Result<(), WalError> {
+    fn repair_and_sync_tail(&mut self, disk: &mut dyn Disk, tail: &Tail) -> Result<(), WalError> {
         debug_assert_eq!(self.offset, tail.offset, "the WAL was appended to before its repair");
 
         let file = tail.file.clone();
@@ -272,7 +272,7 @@ impl Wal {
 
     /// The newest snapshot that a start may begin at.
     pub fn newest_snapshot(
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         dir: &FileName,
     ) -> Result<Option<WalSnapshot>, WalError> {
         // With `u64::MAX`, only the commit index limits the choice.
@@ -281,7 +281,7 @@ impl Wal {
 
     /// Like [`Wal::newest_snapshot`], for a state machine that has applied only entry `index`.
     pub fn newest_snapshot_up_to(
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         dir: &FileName,
         index: u64,
     ) -> Result<Option<WalSnapshot>, WalError> {
@@ -291,7 +291,7 @@ impl Wal {
     /// Snapshot records with index <= the last commit, oldest first: the snapshots a start may
     /// begin at.
     pub fn valid_snapshots(
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         dir: &FileName,
     ) -> Result<Vec<WalSnapshot>, WalError> {
         let segments = Wal::all_segments(disk, dir)?;
@@ -303,7 +303,7 @@ impl Wal {
 
     /// Like [`Wal::open`], but changes nothing.
     pub fn read_only(
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         dir: &FileName,
         start: WalPosition,
     ) -> Result<Replay, WalError> {
@@ -313,7 +313,7 @@ impl Wal {
     /// Visits every record of every segment, for tools. Stops at a torn tail, as at the end of the
     /// file.
     pub fn records(
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         dir: &FileName,
         visit: &mut dyn FnMut(Record) -> Result<(), WalError>,
     ) -> Result<(), WalError> {
@@ -322,7 +322,7 @@ impl Wal {
         inspect::check_end(disk, &mut tail)
     }
 
-    fn all_segments(disk: &impl DiskRead, dir: &FileName) -> Result<Vec<SegmentName>, WalError> {
+    fn all_segments(disk: &dyn DiskRead, dir: &FileName) -> Result<Vec<SegmentName>, WalError> {
         let segments = segment::list(disk, dir)?;
         if segments.is_empty() {
             return Err(WalError::NotFound { dir: dir.clone(), index: 0 });

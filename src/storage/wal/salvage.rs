@@ -38,7 +38,7 @@ pub struct SalvagedWal {
 
 impl SalvagedWal {
     /// Reads the WAL in `dir`. Failures do not end the scan: they are listed in `damage`.
-    pub fn scan(disk: &impl DiskRead, dir: &FileName) -> SalvagedWal {
+    pub fn scan(disk: &dyn DiskRead, dir: &FileName) -> SalvagedWal {
         let mut scanner = Scanner::default();
         let segments = segment::list(disk, dir).unwrap_or_else(|error| {
             scanner.wal.damage.push(Damage::whole_file(dir, error));

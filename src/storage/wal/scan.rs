@@ -79,7 +79,7 @@ impl UnprovenTail {
 
 /// Passes every record of the segments to `visit`, and returns the end of the last segment.
 pub(super) fn scan(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     dir: &FileName,
     segments: &[SegmentName],
     visit: &mut dyn FnMut(Record) -> Result<(), WalError>,
@@ -151,7 +151,7 @@ pub(crate) enum SegmentEnd {
 
 /// Checks the records of one segment.
 pub(crate) fn verify_segment(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     file: &FileName,
     end: &SegmentEnd,
 ) -> Result<(), WalError> {
@@ -188,7 +188,7 @@ pub(crate) fn verify_segment(
 
 /// The checksum with which a segment begins. `None` if its head is damaged or cannot be read, which
 /// the check of that segment reports.
-fn first_crc(disk: &impl DiskRead, file: &FileName) -> Option<u32> {
+fn first_crc(disk: &dyn DiskRead, file: &FileName) -> Option<u32> {
     let may_be_torn = false;
     let mut reader = Reader::open(disk, file.clone(), may_be_torn, 0).ok()?;
     let mut read_record = || matches!(reader.next(), Ok(ReadStep::Record(_))).then_some(reader.crc);
@@ -426,8 +426,8 @@ enum ReadStep {
     Torn(&'static str),
 }
 
-struct Reader<'a, D> {
-    disk: &'a D,
+struct Reader<'a> {
+    disk: &'a dyn DiskRead,
     file: FileName,
     file_bytes: u64,
     is_last: bool,
@@ -442,10 +442,15 @@ struct Reader<'a, D> {
 /// memory.
 const CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 64..=1_000);
 
-impl<'a, D: DiskRead> Reader<'a, D> {
+impl<'a> Reader<'a> {
     /// Begins at the start of `file`. Only the last segment (`is_last`) may end in a torn record.
     /// `crc` is the running checksum before the file, or 0 if that is unknown.
-    fn open(disk: &'a D, file: FileName, is_last: bool, crc: u32) -> Result<Self, WalError> {
+    fn open(
+        disk: &'a dyn DiskRead,
+        file: FileName,
+        is_last: bool,
+        crc: u32,
+    ) -> Result<Self, WalError> {
         let file_bytes = disk.len(&file)?.unwrap_or(0);
         Ok(Reader {
             disk,
@@ -656,7 +661,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
 
 /// Whether a range of a file holds nothing but zeros.
 pub(super) fn is_zero(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     file: &FileName,
     mut at: u64,
     to: u64,

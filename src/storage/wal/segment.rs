@@ -31,7 +31,7 @@ impl SegmentName {
 }
 
 /// All segments of a directory, by sequence.
-pub(super) fn list(disk: &impl DiskRead, dir: &FileName) -> Result<Vec<SegmentName>, WalError> {
+pub(super) fn list(disk: &dyn DiskRead, dir: &FileName) -> Result<Vec<SegmentName>, WalError> {
     let mut names: Vec<_> =
         disk.list(dir)?.iter().filter_map(|name| SegmentName::parse(name)).collect();
     names.sort_unstable();

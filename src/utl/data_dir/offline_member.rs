@@ -11,7 +11,7 @@ use norn_node::{
 };
 use norn_raft::Message;
 use norn_storage::wal::{Save, Wal, WalHardState, WalOptions, WalPosition};
-use norn_storage::{Disk as _, DiskRead, FileName};
+use norn_storage::{Disk as _, DiskRead, DiskReader, FileName};
 
 use super::MemberError;
 use crate::data_dir::placeholder::is_placeholder;
@@ -21,7 +21,7 @@ use norn_files::{DataDirPaths, LayeredDisk, LayeredReader};
 const IDLE_THRESHOLD_MS: u64 = 60_000;
 
 pub struct OfflineMember {
-    host: Host<LayeredDisk, LayeredReader>,
+    host: Host<LayeredDisk>,
     outputs: CollectedOutputs,
     now: Time,
     last_stored: Position,
@@ -120,7 +120,7 @@ impl OfflineMember {
         // Opening the node imports etcd's database, and drops the record in it.
         let recorded = read_lineage(&disk);
 
-        let reader = disk.reader();
+        let reader = DiskReader::new(disk.reader());
         let node = Node::open(&mut disk, reader, config, Time::default())
             .map_err(|error| start_error(error.into()))?;
         let index = node.raft().status().last_index;
@@ -157,7 +157,7 @@ impl OfflineMember {
         self.host.run_turn(self.now, [NodeInput::SetHistory(record.into())], &mut self.outputs);
     }
 
-    pub fn node(&self) -> &Node<LayeredReader> {
+    pub fn node(&self) -> &Node {
         self.host.node()
     }
 

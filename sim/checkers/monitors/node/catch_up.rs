@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use norn_harness::failure::CheckResult;
-use norn_node::{NodeEvent, NodeInput, NodeOutput, Reader};
+use norn_node::{NodeEvent, NodeInput, NodeOutput};
 use norn_raft::{Index, ProgressState, Term};
 use norn_storage::{Completion, DiskOp, DiskQueue};
 
@@ -91,7 +91,7 @@ impl Monitor {
 
     /// Updates the catch-ups, and fails if one needs a second snapshot although the WAL should
     /// still have the entries after the first.
-    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         let raft = turn.node.raft();
         self.last_at_start.get_or_insert(raft.last_index());
         self.catch_ups.retain(|_, catch_up| raft.is_leader() && catch_up.term == raft.term());
@@ -132,7 +132,7 @@ impl Monitor {
 
     /// Checks that raft still reports the right terms for entries that have left its memory, using
     /// one recorded entry per term. A leader picks the entries in its WAL by those terms.
-    fn check_archived_terms<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    fn check_archived_terms(&mut self, turn: &Turn<'_>) -> CheckResult {
         if !turn.has_applied {
             return Ok(());
         }
@@ -156,7 +156,7 @@ impl Monitor {
 
     /// Begins a catch-up when raft asks for a snapshot, and ends it when the follower can continue
     /// from the leader's memory.
-    fn track_followers<R: Reader>(&mut self, turn: &Turn<'_, R>) {
+    fn track_followers(&mut self, turn: &Turn<'_>) {
         let raft = turn.node.raft();
 
         for (id, progress) in raft.progress() {

@@ -3,7 +3,7 @@
 
 use norn_harness::failure::CheckResult;
 
-use norn_node::{Error, Method, Reader};
+use norn_node::{Error, Method};
 
 use super::Turn;
 
@@ -14,7 +14,7 @@ const SLACK_MS: u64 = 2_000;
 const TURNS_PER_CHECK: u64 = 16;
 
 /// Checks that no write of this turn has timed out early, and in some turns that none is overdue.
-pub(super) fn check<R: Reader>(turn: &Turn<'_, R>) -> CheckResult {
+pub(super) fn check(turn: &Turn<'_>) -> CheckResult {
     use Method::{Alarm, DeleteRange, LeaseGrant, LeaseRevoke, Put};
     let timeout_ms = turn.node.config().request_timeout_ms();
     let is_write = |method| matches!(method, Put | DeleteRange | LeaseGrant | LeaseRevoke | Alarm);

@@ -3,8 +3,6 @@
 
 use norn_harness::failure::CheckResult;
 
-use norn_node::Reader;
-
 use super::Turn;
 use crate::checkers::monitors::raft::Moment;
 
@@ -20,7 +18,7 @@ pub(super) struct Monitor {
 
 impl Monitor {
     /// Fails if a leader has been idle, with overdue work, for longer than `IDLE_MS_MAX`.
-    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         let node = turn.node;
         let raft = turn.node.raft();
         let is_idle = raft.is_leader()

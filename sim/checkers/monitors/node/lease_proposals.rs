@@ -2,7 +2,7 @@
 //! early.
 
 use norn_harness::failure::CheckResult;
-use norn_node::{Command, Reader, Time};
+use norn_node::{Command, Time};
 use norn_raft::{Entry, Index, Message};
 
 use super::Turn;
@@ -23,7 +23,7 @@ impl Monitor {
 
     /// Checks that each lease checkpoint sent in this turn lasts at least as long as the lease's
     /// timer.
-    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         self.last = turn.node.raft().last_index();
         let lessor = turn.node.lessor();
         // Skip the check if there are renewals: one may have restarted the timer after the

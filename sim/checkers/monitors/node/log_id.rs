@@ -2,7 +2,6 @@
 //! second log under the same member IDs. See `src/node/state/log_id.rs`.
 
 use norn_harness::failure::CheckResult;
-use norn_node::Reader;
 use norn_raft::{Message, NodeId};
 
 use super::Turn;
@@ -26,7 +25,7 @@ impl Monitor {
         self.sent = self.sent.or(messages.first().map(|message| message.vote));
     }
 
-    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         if let (Some(sent), Some(expected)) = (self.sent.take(), self.expected) {
             demand!(
                 sent == expected,

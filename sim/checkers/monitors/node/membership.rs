@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use norn_harness::failure::CheckResult;
-use norn_node::{Node, Reader};
+use norn_node::Node;
 use norn_raft::{Index, Term};
 
 #[derive(Default)]
@@ -16,7 +16,7 @@ pub(super) struct Monitor {
 impl Monitor {
     /// Compares the node's members with the first list that was recorded for its applied index. At
     /// index 0, no entry has decided them yet.
-    pub(super) fn check<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
+    pub(super) fn check(&mut self, node: &Node) -> CheckResult {
         let own = || node.members().iter().map(|member| (member.id, member.is_learner));
         let first = self.members.entry(node.applied()).or_insert_with(|| own().collect());
         demand!(
@@ -32,7 +32,7 @@ impl Monitor {
 
 /// Raft has the voters and the learners of the applied entries. It is ahead of them only while it
 /// has a snapshot that is not installed yet, and during the bootstrap, whose entries have term 1.
-fn check_raft_agrees<R: Reader>(node: &Node<R>) -> CheckResult {
+fn check_raft_agrees(node: &Node) -> CheckResult {
     let raft = node.raft();
     let is_level = raft.term_at(Index(node.applied())).is_some_and(|term| term > Term(1));
     if !is_level || node.has_failed() {

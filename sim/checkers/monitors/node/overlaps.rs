@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use norn_node::{AuthCall, Method, Node, Reader};
+use norn_node::{AuthCall, Method, Node};
 use norn_raft::{ProgressState, RawNode};
 
 use super::calls::Call;
@@ -55,11 +55,7 @@ impl Activity {
     }
 
     /// Whether this activity is in progress on `node`, whose pending calls are `calls`.
-    fn is_open<'a, R: Reader>(
-        self,
-        node: &Node<R>,
-        mut calls: impl Iterator<Item = &'a Call>,
-    ) -> bool {
+    fn is_open<'a>(self, node: &Node, mut calls: impl Iterator<Item = &'a Call>) -> bool {
         use Method::{
             Auth, Hash, HashKv, MemberAdd, MemberPromote, MemberRemove, MemberUpdate, Password, Put,
         };
@@ -146,10 +142,10 @@ impl Overlaps {
 
     /// Records this turn's events against the activities that were open before it. Then updates the
     /// member's open activities, and pauses the one that `hold` has asked for.
-    pub(super) fn observe<'a, R: Reader>(
+    pub(super) fn observe<'a>(
         &mut self,
         machine: usize,
-        node: &Node<R>,
+        node: &Node,
         calls: impl Iterator<Item = &'a Call> + Clone,
         mut noticed: Noticed,
     ) {

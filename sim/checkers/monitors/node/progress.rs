@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use norn_harness::failure::CheckResult;
-use norn_node::{Reader, StreamId};
+use norn_node::StreamId;
 use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
@@ -75,7 +75,7 @@ impl Monitor {
 
     /// Fails on an unsolicited notification, or if a stream that is owed notifications stays silent
     /// for too long. Silence counts only while the client has consumed every response.
-    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         demand!(
             self.unsolicited.is_none(),
             "Only a watcher that has asked for progress notifications gets them.",

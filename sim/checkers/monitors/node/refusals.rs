@@ -2,7 +2,7 @@
 //! docs/reference/flags.md, and etcd's rules for learners.
 
 use norn_harness::failure::CheckResult;
-use norn_node::{Error, Method, Node, Reader};
+use norn_node::{Error, Method, Node};
 use norn_proto::etcdserverpb as pb;
 
 use super::Turn;
@@ -10,7 +10,7 @@ use super::calls::Call;
 
 /// Whether `--strict-reconfig-check` forbids the call: no quorum of the new voters has started.
 /// `None` if the call is malformed or does not change the voters.
-fn is_unsafe_change<R: Reader>(node: &Node<R>, call: &Call) -> Option<bool> {
+fn is_unsafe_change(node: &Node, call: &Call) -> Option<bool> {
     let members = node.members();
     // Each voter after the change has a flag. An added voter has not started, and a promoted one
     // has.
@@ -34,11 +34,7 @@ fn is_unsafe_change<R: Reader>(node: &Node<R>, call: &Call) -> Option<bool> {
 }
 
 /// Why a call that has just arrived must not succeed.
-pub(super) fn due<R: Reader>(
-    node: &Node<R>,
-    call: &Call,
-    was_compacting: bool,
-) -> Option<&'static str> {
+pub(super) fn due(node: &Node, call: &Call, was_compacting: bool) -> Option<&'static str> {
     let config = node.config();
     match call.method {
         // No refusal is required: the member may examine such a call in a later turn, and so in
@@ -73,7 +69,7 @@ pub(super) fn due<R: Reader>(
 
 /// Checks this turn's responses: a change that was refused as unsafe must be unsafe, and a call
 /// that succeeded must have had no reason for a refusal.
-pub(super) fn check<R: Reader>(turn: &Turn<'_, R>) -> CheckResult {
+pub(super) fn check(turn: &Turn<'_>) -> CheckResult {
     for (call, result) in turn.responses {
         if matches!(result, Err(Error::MemberNotEnoughStarted)) && !turn.has_applied {
             demand!(

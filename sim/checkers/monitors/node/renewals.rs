@@ -3,7 +3,7 @@
 //! argument.
 
 use norn_harness::failure::CheckResult;
-use norn_node::{Method, Reader, Time};
+use norn_node::{Method, Time};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
@@ -18,11 +18,7 @@ pub(super) struct Monitor {
 impl Monitor {
     /// Checks this turn's renewals, and the leases of a new leader once its timers have started. A
     /// response with TTL 0 says that the lease does not exist.
-    pub(super) fn check<R: Reader>(
-        &mut self,
-        turn: &Turn<'_, R>,
-        has_checkpoints: bool,
-    ) -> CheckResult {
+    pub(super) fn check(&mut self, turn: &Turn<'_>, has_checkpoints: bool) -> CheckResult {
         let lessor = turn.node.lessor();
         let election_ms = turn.node.config().election_ms();
         let lasts = |id, until_ms: u64| !lessor.is_expired(id, Time::from_ms(until_ms - 1));

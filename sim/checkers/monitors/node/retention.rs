@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use norn_harness::failure::CheckResult;
 
-use norn_node::{AutoCompaction, Limits, Reader};
+use norn_node::{AutoCompaction, Limits};
 
 use super::Turn;
 use crate::checkers::monitors::raft::Moment;
@@ -26,14 +26,14 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         self.check_log(turn)?;
         self.check_checkpoints(turn)?;
         self.check_history(turn)
     }
 
     /// Checks the number of applied entries in memory: enough after each trim, and never many more.
-    fn check_log<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    fn check_log(&mut self, turn: &Turn<'_>) -> CheckResult {
         let node = turn.node;
         let config = turn.node.config();
         let compacted = node.raft().storage().first_index().0 - 1;
@@ -59,7 +59,7 @@ impl Monitor {
     }
 
     /// Fails if a checkpoint stays overdue while the member is healthy and its disk is idle.
-    fn check_checkpoints<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    fn check_checkpoints(&mut self, turn: &Turn<'_>) -> CheckResult {
         let node = turn.node;
         let saved = turn.logged("saved snapshot to disk").unwrap_or(turn.base);
         self.checkpoint = self.checkpoint.max(saved);
@@ -82,7 +82,7 @@ impl Monitor {
 
     /// Records when each revision was reached. Checks that only a leader starts a periodic
     /// compaction, and that the compaction keeps the revisions of the retention period.
-    fn check_history<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    fn check_history(&mut self, turn: &Turn<'_>) -> CheckResult {
         let AutoCompaction::Periodic { retention_ms } = turn.node.config().auto_compaction else {
             return Ok(());
         };

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use norn_harness::failure::CheckResult;
-use norn_node::Reader;
 use norn_raft::ProgressState;
 
 use super::Turn;
@@ -26,7 +25,7 @@ impl Monitor {
 
     /// Checks that each follower in state Snapshot has a transfer in progress. While any export
     /// runs, a transfer may be yet to begin, so nothing is checked.
-    pub(super) fn check<R: Reader>(&self, turn: &Turn<'_, R>) -> CheckResult {
+    pub(super) fn check(&self, turn: &Turn<'_>) -> CheckResult {
         let raft = turn.node.raft();
         if !raft.is_leader() || turn.node.export_count() > 0 {
             return Ok(());

@@ -2,8 +2,6 @@
 
 use norn_harness::failure::CheckResult;
 
-use norn_node::Reader;
-
 use super::Turn;
 use crate::checkers::monitors::raft::Moment;
 
@@ -26,7 +24,7 @@ pub(super) struct Monitor {
 impl Monitor {
     /// Checks that a member which serves clients has recently made progress, and that one which
     /// rejects them has recently been stuck.
-    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+    pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
         let node = turn.node;
         let config = turn.node.config();
         let is_stuck = !turn.has_applied && node.applied() < node.raft().committed().0;

@@ -14,7 +14,7 @@ type KeyVersion = (Vec<u8>, i64, Option<KeyMeta>);
 
 impl FaultyCluster<'_> {
     /// Compares a node with the running members. It may be one of them, or a copy of one.
-    pub(super) fn compare_with_peers(&self, node: &Node<MemDisk>) {
+    pub(super) fn compare_with_peers(&self, node: &Node) {
         assert_leased_keys_exist(node);
 
         let mut peers: Vec<_> = self.running().map(|id| self.cluster.node(id)).collect();
@@ -27,12 +27,12 @@ impl FaultyCluster<'_> {
     }
 
     /// Compares two members that have applied the same entries.
-    pub(super) fn assert_same_state(&self, one: &Node<MemDisk>, other: &Node<MemDisk>) {
+    pub(super) fn assert_same_state(&self, one: &Node, other: &Node) {
         self.assert_same_rows([(one, one.state_rows()), (other, other.state_rows())]);
     }
 
     /// Compares the revisions that both members have.
-    fn assert_same_history(&self, one: &Node<MemDisk>, other: &Node<MemDisk>) {
+    fn assert_same_history(&self, one: &Node, other: &Node) {
         let oldest = one.store().compacted().max(other.store().compacted()).max(1);
         let newest = one.store().current().min(other.store().current());
         if oldest > newest {
@@ -48,7 +48,7 @@ impl FaultyCluster<'_> {
         }
     }
 
-    fn assert_same_rows(&self, sides: [(&Node<MemDisk>, Rows); 2]) {
+    fn assert_same_rows(&self, sides: [(&Node, Rows); 2]) {
         let [(one, rows), (other, other_rows)] = sides;
         if rows == other_rows {
             return;
@@ -67,7 +67,7 @@ impl FaultyCluster<'_> {
     }
 
     /// The name of a member in the trace, or of the copy of one.
-    fn name_of(&self, node: &Node<MemDisk>) -> String {
+    fn name_of(&self, node: &Node) -> String {
         let number = self.numbers.of(node.id()) + 1;
         let is_member = self.running().any(|id| std::ptr::eq(self.cluster.node(id), node));
 
@@ -84,7 +84,7 @@ fn rows_of(versions: &[KeyVersion]) -> Rows {
 }
 
 /// The keys at the first revision, and their changes in the later ones.
-fn key_versions(node: &Node<MemDisk>, revisions: &RangeInclusive<i64>) -> Vec<KeyVersion> {
+fn key_versions(node: &Node, revisions: &RangeInclusive<i64>) -> Vec<KeyVersion> {
     let first = *revisions.start();
     let mut versions = Vec::new();
 
@@ -103,7 +103,7 @@ fn key_versions(node: &Node<MemDisk>, revisions: &RangeInclusive<i64>) -> Vec<Ke
     versions
 }
 
-fn assert_leased_keys_exist(node: &Node<MemDisk>) {
+fn assert_leased_keys_exist(node: &Node) {
     for lease in node.lessor().ids() {
         for key in node.lessor().keys_of(lease).into_iter().flatten() {
             assert!(node.store().index().live(key).is_some(), "lease {lease} has no {key:?}");

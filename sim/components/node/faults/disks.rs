@@ -62,7 +62,7 @@ impl FaultyCluster<'_> {
         let mut disk = self.cluster.disks[&member].snapshot_image();
         disk.crash(self.rng.next());
 
-        let reader = disk.clone();
+        let reader = disk.reader();
         let config = self.cluster.configs[&member].clone();
         let opened = Node::open(&mut disk, reader, config, self.cluster.now);
         let node = opened.expect("a member starts after a power loss");
@@ -229,7 +229,7 @@ impl FaultyCluster<'_> {
         }
 
         // Whether this start fails does not matter. The next one must succeed.
-        let reader = disk.clone();
+        let reader = disk.reader();
         let config = self.cluster.configs[&member].clone();
         _ = Node::open(&mut disk, reader, config, self.cluster.now);
 

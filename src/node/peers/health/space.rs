@@ -10,10 +10,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::Time;
 use crate::log::Log;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::{Reader, Time};
 
 /// The fraction of a WAL segment that stays for the alarm's own entry, the writes that are in
 /// flight until it is applied, and an operator's deletions: 8 MB.
@@ -41,13 +41,7 @@ struct Measurement {
 
 impl SpaceMonitor {
     /// Records a measurement of `free` bytes, on which the next estimates are based.
-    pub(crate) fn on_free_space<R: Reader>(
-        &mut self,
-        turn: &Turn,
-        log: &Log,
-        state: &State<R>,
-        free: u64,
-    ) {
+    pub(crate) fn on_free_space(&mut self, turn: &Turn, log: &Log, state: &State, free: u64) {
         // The space of a file that awaits its removal is neither free nor preallocated, so this
         // measurement would be too low. The previous one stays valid instead.
         if log.work.is_removing() {
@@ -77,11 +71,11 @@ impl SpaceMonitor {
 
     /// Updates the estimate. `lacks_space` is true if a required write has just failed. Returns
     /// whether the member has run out of space since the last call.
-    pub(crate) fn update<R: Reader>(
+    pub(crate) fn update(
         &mut self,
         turn: &Turn,
         log: &Log,
-        state: &State<R>,
+        state: &State,
         lacks_space: bool,
     ) -> bool {
         // A snapshot is about to replace the store, so the store's growth no longer shows how much
@@ -118,7 +112,7 @@ impl SpaceMonitor {
     }
 
     /// Estimates the usable bytes from the last measurement. `None` if there is no recent one.
-    fn usable_bytes<R: Reader>(&self, turn: &Turn, state: &State<R>) -> Option<u64> {
+    fn usable_bytes(&self, turn: &Turn, state: &State) -> Option<u64> {
         let last = self.measurement?;
         if turn.now.since(last.taken_at) >= MEASUREMENT_VALID_MS {
             return None;

@@ -13,7 +13,6 @@ use norn_storage::bbolt::BoltError;
 use norn_storage::revlog::{PinnedRevisions, Rows, Table, TableRecord};
 
 use super::output::{Content, Format, Layout, Outline, Output, Runs};
-use crate::Reader;
 use crate::auth::FIRST_REVISION;
 use crate::backend::{Backend, BackendError};
 use crate::state::State;
@@ -59,8 +58,8 @@ pub(super) struct Encoder<O> {
 impl<O: Output> Encoder<O> {
     /// Starts the pass: pins the revisions, and adds the small tables at once. There may be a
     /// million leases, so those are added in steps.
-    pub(super) fn begin<R: Reader>(
-        state: &State<R>,
+    pub(super) fn begin(
+        state: &State,
         format: Format,
         history: Option<&Bytes>,
     ) -> Result<Encoder<O>, BoltError> {
@@ -122,7 +121,7 @@ impl<O: Output> Encoder<O> {
 
 impl Encoder<Layout> {
     /// Measures the next leases or revisions. Returns whether everything is measured.
-    pub(super) fn step<R: Reader>(&mut self, backend: &Backend<R>) -> Result<bool, BoltError> {
+    pub(super) fn step(&mut self, backend: &Backend) -> Result<bool, BoltError> {
         if self.step_leases()? {
             return Ok(false);
         }
@@ -150,9 +149,9 @@ impl Encoder<Content> {
     }
 
     /// Encodes up to `records_max` revisions, and returns the bytes that are ready.
-    pub(super) fn step<R: Reader>(
+    pub(super) fn step(
         &mut self,
-        backend: &Backend<R>,
+        backend: &Backend,
         records_max: usize,
     ) -> Result<Runs, EncodeError> {
         if !self.step_leases()? {
@@ -163,11 +162,7 @@ impl Encoder<Content> {
     }
 
     /// Encodes up to `records_max` more revisions, and completes the output after the last one.
-    fn step_revisions<R: Reader>(
-        &mut self,
-        backend: &Backend<R>,
-        records_max: usize,
-    ) -> Result<(), EncodeError> {
+    fn step_revisions(&mut self, backend: &Backend, records_max: usize) -> Result<(), EncodeError> {
         let mut count = 0;
         let mut bytes = 0;
         let mut written = Ok(());
@@ -203,7 +198,7 @@ impl Encoder<Content> {
 }
 
 /// Adds the rows that etcd expects in a bucket, and that a revision log does not keep as rows.
-fn add_etcd_rows<R: Reader>(table: Table, rows: &mut BTreeMap<Bytes, Bytes>, state: &State<R>) {
+fn add_etcd_rows(table: Table, rows: &mut BTreeMap<Bytes, Bytes>, state: &State) {
     match table {
         Table::Meta => {
             let index = state.applied.0.to_be_bytes().to_vec();

@@ -17,12 +17,12 @@ use norn_storage::{DiskOp, FileName};
 use super::encoder::{EncodeError, Encoder};
 use super::output::{Content, Format, Layout, Outline, Runs};
 use super::stream::Stream;
+use crate::Time;
 use crate::ids::CallId;
 use crate::input::{ExportPart, NodeEvent};
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::state::State;
 use crate::turn::Turn;
-use crate::{Reader, Time};
 
 /// Bytes of a large export that are synced at a time.
 const SYNC_BYTES: Knob<usize> = Knob::new(1 << 20, 4_000..=40_000);
@@ -71,10 +71,10 @@ pub(super) struct ExportJob {
 }
 
 impl ExportJob {
-    pub(super) fn begin<R: Reader>(
+    pub(super) fn begin(
         turn: &Turn,
         work: &mut WriteQueues,
-        state: &State<R>,
+        state: &State,
         request: Request,
         file: FileName,
         format: Format,
@@ -102,7 +102,7 @@ impl ExportJob {
     }
 
     /// An estimate of the bytes that compactions have freed since the export began.
-    pub(super) fn freed_bytes<R: Reader>(&self, state: &State<R>) -> u64 {
+    pub(super) fn freed_bytes(&self, state: &State) -> u64 {
         let log = &state.backend.log;
         // Batch headers add dead bytes even without a compaction, and must not count.
         if log.dead_record_count() == self.dead_records_at_start {
@@ -122,11 +122,11 @@ impl ExportJob {
     }
 
     /// Runs a step. In the last stage, it ends with a [`BulkPart::ExportStep`].
-    pub(super) fn step<R: Reader>(
+    pub(super) fn step(
         &mut self,
         turn: &mut Turn,
         work: &mut WriteQueues,
-        state: &State<R>,
+        state: &State,
     ) -> Result<(), EncodeError> {
         // `Config::compact_records` can lower the records per step, for shorter pauses.
         let backend = &state.backend;
@@ -152,10 +152,10 @@ impl ExportJob {
     }
 
     /// Announces the file, and sends its first part: the meta pages are in no later one.
-    fn start_stream<R: Reader>(
+    fn start_stream(
         &mut self,
         turn: &mut Turn,
-        state: &State<R>,
+        state: &State,
         records_max: usize,
     ) -> Result<(), EncodeError> {
         let runs = self.content.step(&state.backend, records_max)?;

@@ -458,14 +458,14 @@ fn interrupted_bootstrap_is_repeated() {
 
     let mut disk = MemDisk::new();
     disk.defer(true);
-    let reader = disk.clone();
+    let reader = disk.reader();
     let node = Node::open(&mut disk, reader, config.clone(), whole.now).unwrap();
     let mut host = Host::new(node, disk.clone());
     host.run_turn(whole.now, [NodeInput::Wake], &mut NodeOutputs::default());
     assert!(disk.step(DiskQueue::Log), "the initial members are being written");
 
     for mut image in disk.crash_images() {
-        let reader = image.clone();
+        let reader = image.reader();
         let node = Node::open(&mut image, reader, config.clone(), whole.now).unwrap();
         let mut host = Host::new(node, image);
         host.run_turn(whole.now, [NodeInput::Wake], &mut NodeOutputs::default());

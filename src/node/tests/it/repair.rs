@@ -32,8 +32,8 @@ fn files(disk: &MemDisk, dir: &str) -> Vec<FileName> {
     disk.list(&dir).unwrap().iter().map(|name| dir.join(name)).collect()
 }
 
-fn inspect(world: &TestCluster, id: u64) -> Result<Inspection<MemDisk>, String> {
-    Inspection::new(world.disks[&id].clone(), &world.configs[&id]).map_err(|error| error.0)
+fn inspect(world: &TestCluster, id: u64) -> Result<Inspection, String> {
+    Inspection::new(world.disks[&id].reader(), &world.configs[&id]).map_err(|error| error.0)
 }
 
 pub(crate) fn damage_checkpoint(world: &TestCluster, id: u64) {
@@ -79,7 +79,7 @@ fn start_without_wal_fails_and_writes_nothing() {
 
     let mut disk = world.disks[&id].clone();
     let config = Config { wal_dir: FileName::new("elsewhere"), ..world.configs[&id].clone() };
-    let reader = disk.clone();
+    let reader = disk.reader();
     let before = disk.ops();
     let error = Node::open(&mut disk, reader, config, world.now).err().unwrap();
 
@@ -104,7 +104,7 @@ fn zeroed_wal_sector_is_not_mistaken_for_the_end() {
     for offset in (0..8 << 10).step_by(512) {
         let mut disk = world.disks[&id].snapshot_image();
         if disk.zero_sector(&wal, offset) {
-            let reader = disk.clone();
+            let reader = disk.reader();
             let config = world.configs[&id].clone();
             match Node::open(&mut disk, reader, config, world.now) {
                 Ok(node) => assert_eq!(node.raft().last_index(), last, "sector at {offset}"),
@@ -134,7 +134,7 @@ fn a_rebuild_from_a_complete_wal_survives_a_crash_at_each_step() {
     for sync in 1.. {
         let mut disk = before.snapshot_image();
         disk.freeze_at_sync(sync);
-        let reader = disk.clone();
+        let reader = disk.reader();
         let config = world.configs[&id].clone();
         let is_done = Node::open(&mut disk, reader, config, world.now).is_ok();
         disk.crash(sync);
@@ -178,7 +178,7 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
         for sync in 1.. {
             let mut disk = before.snapshot_image();
             disk.freeze_at_sync(sync);
-            let reader = disk.clone();
+            let reader = disk.reader();
             let config = world.configs[&id].clone();
             let is_done = Node::open(&mut disk, reader, config, world.now).is_ok();
             disk.crash(sync);
@@ -388,7 +388,7 @@ fn concurrent_writes_do_not_hide_a_complete_wal() {
         put_keys(&mut world, id, 0..5);
 
         let disk = world.disks[&id].clone();
-        let synced = world.node(id).synced_wal(disk.clone());
+        let synced = world.node(id).synced_wal();
         let is_segment = |file: &FileName| file.as_str().ends_with(".wal");
         let segment = files(&disk, "member/wal").into_iter().rfind(is_segment).unwrap();
         let end = synced.len(&segment).unwrap().unwrap();
@@ -398,7 +398,7 @@ fn concurrent_writes_do_not_hide_a_complete_wal() {
         disk.clone().execute(&hole).unwrap();
 
         let config = &world.configs[&id];
-        assert!(!Inspection::can_rebuild_from_wal(&disk, config));
+        assert!(!Inspection::can_rebuild_from_wal(&disk.reader(), config));
         assert!(Inspection::can_rebuild_from_wal(&synced, config));
     }
 }

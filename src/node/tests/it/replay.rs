@@ -197,7 +197,7 @@ fn rebuild_needs_a_peer_if_no_record_shows_an_outcome() {
     world.crash(id, 1);
     damage_checkpoint(&world, id);
 
-    let inspection = Inspection::new(world.disks[&id].clone(), &world.configs[&id]).unwrap();
+    let inspection = Inspection::new(world.disks[&id].reader(), &world.configs[&id]).unwrap();
     let reason = inspection.missing_state().unwrap();
     assert!(reason.contains("no record shows whether the learner 65 was accepted"), "{reason}");
 }

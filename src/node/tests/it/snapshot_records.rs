@@ -84,7 +84,7 @@ fn member_starts_after_a_torn_write_of_a_snapshot_and_entries() {
 
     while disk.step(DiskQueue::Log) {
         for mut image in disk.crash_images() {
-            let reader = image.clone();
+            let reader = image.reader();
             let config = world.configs[&lagging].clone();
 
             if let Err(refusal) = Node::open(&mut image, reader, config, world.now) {

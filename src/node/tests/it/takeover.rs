@@ -188,8 +188,8 @@ fn imported_store_is_not_rebuilt_from_the_wal_after_the_database_is_removed() {
     write_file(&mut disk, FileName::new("member/rev/checkpoint"), "corrupt".into());
     disk.execute(&DiskOp::Remove { file: FileName::new("member/rev/identity") }).unwrap();
 
-    assert!(!Inspection::can_rebuild_from_wal(&disk, &config()));
-    assert!(Inspection::new(disk, &config()).unwrap().missing_state().is_some());
+    assert!(!Inspection::can_rebuild_from_wal(&disk.reader(), &config()));
+    assert!(Inspection::new(disk.reader(), &config()).unwrap().missing_state().is_some());
 }
 
 /// An earlier version left the database where it was after a takeover. It does not matter whether
@@ -244,7 +244,7 @@ fn interrupted_takeover_is_repeated() {
     while !is_done {
         let disk = load_fixture("restored");
         let mut dying = FailingDisk { disk: disk.clone(), left };
-        let opened = Node::open(&mut dying, disk.clone(), config(), Time::from_ms(1));
+        let opened = Node::open(&mut dying, disk.reader(), config(), Time::from_ms(1));
         is_done = opened.is_ok();
         drop(opened);
 

@@ -56,13 +56,13 @@ pub(crate) enum Observed<'a> {
     /// A turn begins.
     Inputs(&'a [NodeInput]),
     Turn {
-        after: &'a Node<MemDisk>,
+        after: &'a Node,
         sent: &'a [Message],
     },
 }
 
 pub(crate) struct RunningNode {
-    pub host: Host<MemDisk, MemDisk>,
+    pub host: Host<MemDisk>,
     pub outputs: NodeOutputs,
 }
 
@@ -189,7 +189,7 @@ impl TestCluster {
         config.seed += 1 << 32;
         let config = config.clone();
 
-        let node = Node::open(&mut disk, self.disks[&id].clone(), config, self.now).unwrap();
+        let node = Node::open(&mut disk, self.disks[&id].reader(), config, self.now).unwrap();
         assert_eq!(node.id(), id);
         let running = RunningNode { host: Host::new(node, disk), outputs: NodeOutputs::default() };
         self.nodes.insert(id, running);
@@ -202,7 +202,7 @@ impl TestCluster {
         self.disks.get_mut(&id).unwrap().crash(seed);
     }
 
-    pub(crate) fn node(&self, id: u64) -> &Node<MemDisk> {
+    pub(crate) fn node(&self, id: u64) -> &Node {
         self.nodes[&id].host.node()
     }
 
@@ -508,7 +508,7 @@ pub(crate) fn watch_request(key: &str, end: &str, start: i64) -> Bytes {
 }
 
 /// Reads a large range to its end.
-fn read_large_range(node: &Node<MemDisk>, mut range: LargeRange) -> Result<Bytes, Error> {
+fn read_large_range(node: &Node, mut range: LargeRange) -> Result<Bytes, Error> {
     let mut length = None;
     let mut all = Vec::new();
     loop {

@@ -33,7 +33,6 @@ use crate::connections::messages::{
 };
 use crate::connections::reply::FRAME_HEAD_BYTES;
 use crate::connections::response_count::range_count;
-use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::task;
 use crate::platform::runtime::time::{self, Instant};
@@ -269,7 +268,7 @@ impl LocalReads {
 
     /// Reads the next ready reads from the node. A read without a response is for the node thread.
     /// Also returns the average time per read.
-    fn read_batch(&self, node: &Node<Reader>) -> (Vec<(QueuedRead, LocalResponse)>, Duration) {
+    fn read_batch(&self, node: &Node) -> (Vec<(QueuedRead, LocalResponse)>, Duration) {
         let began = Instant::now();
         let mut ready = self.ready.borrow_mut();
         let mut responses = Vec::new();

@@ -2,8 +2,8 @@
 
 use norn_files::lock::Presence;
 use norn_node::{BootError, Inspection};
-use norn_storage::DiskError;
 use norn_storage::scrub::ScrubTarget;
+use norn_storage::{DiskError, DiskReader};
 
 use super::EventLoop;
 use crate::log::Log;
@@ -31,7 +31,7 @@ impl EventLoop {
     /// must be closed.
     pub(crate) fn quarantine_if_unused(&self) -> Result<(), BootError> {
         let config = self.node.read(|node| node.config().clone());
-        let inspection = Inspection::new(self.reader(), &config)?;
+        let inspection = Inspection::new(DiskReader::new(self.reader()), &config)?;
         self.with_disk(|disk| inspection.quarantine_if_unused(disk, &config))
     }
 

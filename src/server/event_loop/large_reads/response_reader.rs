@@ -14,7 +14,6 @@ use crate::admission::account::{Account, Charge, READ_BYTES, hold_with};
 use crate::admission::budget::Use;
 use crate::admission::stall::CHECK_INTERVAL;
 use crate::connections::threads::shared_node::SharedNode;
-use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::{Notify, OwnedSemaphorePermit};
 use crate::platform::runtime::{self, task, time};
 
@@ -130,10 +129,7 @@ impl ResponseReader {
     /// Runs one step once the connection has memory for it. The responses of a connection take
     /// turns, so the connection gets no more time than one with a single response. The closure
     /// `step` also returns whether it has missed the page cache.
-    pub(crate) async fn step<T>(
-        &mut self,
-        step: impl FnMut(&Node<Reader>) -> (Step<T>, bool),
-    ) -> Step<T> {
+    pub(crate) async fn step<T>(&mut self, step: impl FnMut(&Node) -> (Step<T>, bool)) -> Step<T> {
         if self.would_block {
             self.backoff.wait(&self.node).await;
         } else {

@@ -268,4 +268,4 @@ pub(crate) fn reported_hash(hash: u32) -> u32 {
 pub(crate) fn observe_messages(_: &[Message]) {}
 
 #[inline(always)]
-pub(crate) fn observe_turn<R: norn_node::Reader>(_: &Node<R>) {}
+pub(crate) fn observe_turn(_: &Node) {}

@@ -90,7 +90,7 @@ pub trait Environment {
     /// Changes the limits of a node that starts.
     fn adjust_config(&mut self, config: Config) -> Config;
     /// Observes the node after each turn.
-    fn on_turn(&mut self, host: Host, node: &Node<disk::Reader>);
+    fn on_turn(&mut self, host: Host, node: &Node);
     /// Observes a log line of a process.
     fn on_log_line(&mut self, host: Host, line: &str);
     /// Observes data being sent.
@@ -447,7 +447,7 @@ pub(crate) fn observe_messages(messages: &[Message]) {
     }
 }
 
-pub(crate) fn observe_turn(node: &Node<disk::Reader>) {
+pub(crate) fn observe_turn(node: &Node) {
     if let Some(host) = current_host() {
         with_world(|world| world.fate.on_turn(host, node));
     }

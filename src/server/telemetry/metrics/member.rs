@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use norn_node::{Counters, LEASE_TTL_BOUNDS, Node, PrefixUsage, Reader};
+use norn_node::{Counters, LEASE_TTL_BOUNDS, Node, PrefixUsage};
 use norn_proto::etcdserverpb::AlarmType;
 
 use crate::prometheus::{Histogram, MetricsPage};
@@ -12,7 +12,7 @@ const DEFAULT_ENABLED_GATES: &[&str] =
     &["FastLeaseKeepAlive", "NonBlockingDefrag", "TxnModeWriteWithSharedBuffer"];
 
 /// `io_thread_ranges` counts the ranges served on I/O threads, which the node does not count.
-pub(super) fn write<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread_ranges: u64) {
+pub(super) fn write(page: &mut MetricsPage, node: &Node, io_thread_ranges: u64) {
     let id = format!("{:x}", node.id());
     write_raft(page, node);
     write_identity(page, node, &id);
@@ -22,11 +22,7 @@ pub(super) fn write<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread
 }
 
 /// If `is_protected`, clients need credentials, so no label may show a part of a key.
-pub(crate) fn write_key_limits<R: Reader>(
-    page: &mut MetricsPage,
-    node: &Node<R>,
-    is_protected: bool,
-) {
+pub(crate) fn write_key_limits(page: &mut MetricsPage, node: &Node, is_protected: bool) {
     page.counter(
         "norn_prefix_rejections_total",
         "Requests that were rejected for --max-keys-per-prefix.",
@@ -88,7 +84,7 @@ pub(crate) fn write_key_limits<R: Reader>(
     }
 }
 
-fn write_raft<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
+fn write_raft(page: &mut MetricsPage, node: &Node) {
     let counters = node.counters();
     page.gauge(
         "etcd_server_has_leader",
@@ -158,7 +154,7 @@ fn write_raft<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
     );
 }
 
-fn write_identity<R: Reader>(page: &mut MetricsPage, node: &Node<R>, id: &str) {
+fn write_identity(page: &mut MetricsPage, node: &Node, id: &str) {
     page.gauges(
         "etcd_server_version",
         "Which version is running. 1 for 'server_version' label with current version.",
@@ -230,7 +226,7 @@ fn write_identity<R: Reader>(page: &mut MetricsPage, node: &Node<R>, id: &str) {
     );
 }
 
-fn write_store_counters<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread_ranges: u64) {
+fn write_store_counters(page: &mut MetricsPage, node: &Node, io_thread_ranges: u64) {
     let counters = node.counters();
     let watchers = node.watchers();
     let metrics = [
@@ -262,7 +258,7 @@ fn write_store_counters<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_th
     }
 }
 
-fn write_store_gauges<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
+fn write_store_gauges(page: &mut MetricsPage, node: &Node) {
     let counters = node.counters();
     let (db_bytes, used_bytes) = node.db_bytes();
     let store = node.store();

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{AuthCall, Code, Counters, Credentials, Error, Method, Node, OPS, Reader};
+use norn_node::{AuthCall, Code, Counters, Credentials, Error, Method, Node, OPS};
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::connections::messages::ServedRead;
@@ -251,11 +251,7 @@ impl TurnMetrics {
 
     /// Records a turn that started at `began`. Returns the time per applied request, or `None` if
     /// nothing was applied.
-    pub(crate) fn record_turn<R: Reader>(
-        &self,
-        began: Instant,
-        node: &Node<R>,
-    ) -> Option<Duration> {
+    pub(crate) fn record_turn(&self, began: Instant, node: &Node) -> Option<Duration> {
         self.turns.set(self.turns.get() + 1);
 
         let counters = node.counters();

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use norn_words::{DecodeError, Image, decode};
 
 use super::RevisionLog;
-use crate::disk::DiskRead;
+use crate::disk::DiskReader;
 
-impl<R: DiskRead> RevisionLog<R> {
+impl RevisionLog {
     /// Serializes the log's in-memory state, so that another log can resume from it with a copy of
     /// the same files.
     pub fn save_state(&self, image: &mut Image) {
@@ -85,7 +85,7 @@ impl<R: DiskRead> RevisionLog<R> {
     ///
     /// # Errors
     /// If the bytes are malformed.
-    pub fn resume(reader: R, from: &mut Bytes) -> Result<RevisionLog<R>, DecodeError> {
+    pub fn resume(reader: DiskReader, from: &mut Bytes) -> Result<RevisionLog, DecodeError> {
         let (dir, opts) = decode(from)?;
         let mut log = RevisionLog::empty(reader, dir, opts);
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use norn_knobs::Knob;
 
 use super::RevisionLog;
-use crate::disk::DiskRead;
 use crate::revlog::record::Slot;
 use crate::revlog::segment::{ReadAhead, Segment};
 use crate::revlog::{OnMiss, RevLogError};
@@ -43,7 +42,7 @@ impl PinnedRevisions {
     }
 }
 
-impl<R: DiskRead> RevisionLog<R> {
+impl RevisionLog {
     /// Visits live revisions with `from <= (main, sub)` and `main <= to_main`, in order, until
     /// `visit` breaks. Bypasses the cache and reads large chunks. Values are slices of those
     /// chunks, so copy any that you keep for long. `visit` gets the main and sub revision, the

@@ -121,7 +121,7 @@ pub struct SalvagedLog {
 
 impl SalvagedLog {
     /// Reads the log in `dir`. Failures do not end the scan: they are listed in `damage`.
-    pub fn scan(disk: &impl DiskRead, dir: &FileName) -> SalvagedLog {
+    pub fn scan(disk: &dyn DiskRead, dir: &FileName) -> SalvagedLog {
         let mut damage = Vec::new();
         let names = list(disk, dir, &mut damage);
         let manifest = read_manifest(disk, dir).map_err(|found| damage.push(found)).ok();
@@ -169,7 +169,7 @@ impl SalvagedLog {
     }
 
     /// Reads the value of a record, and verifies it again.
-    pub fn read(&self, disk: &impl DiskRead, record: &IntactRecord) -> Result<Bytes, Damage> {
+    pub fn read(&self, disk: &dyn DiskRead, record: &IntactRecord) -> Result<Bytes, Damage> {
         let file = &self.files[record.file as usize];
         let slot = &record.slot;
         let at = slot.offset as usize;
@@ -210,8 +210,8 @@ enum DeadRecords {
     Unknown,
 }
 
-struct Scanner<'a, D> {
-    disk: &'a D,
+struct Scanner<'a> {
+    disk: &'a dyn DiskRead,
     dir: &'a FileName,
     names: Vec<String>,
     manifest: Option<Manifest>,
@@ -227,7 +227,7 @@ struct Scanner<'a, D> {
     is_after_collected: bool,
 }
 
-impl<D: DiskRead> Scanner<'_, D> {
+impl Scanner<'_> {
     /// Handles the absence of the segments from number `first` up to `next`.
     fn skip_segments(&mut self, first: u64, next: SegmentName) {
         self.has_all_tables = false;
@@ -536,7 +536,7 @@ fn expected_segments(names: &[String], manifest: Option<&Manifest>) -> Vec<Segme
     all.iter().copied().filter(|name| !is_superseded(name)).collect()
 }
 
-fn read_manifest(disk: &impl DiskRead, dir: &FileName) -> Result<Manifest, Damage> {
+fn read_manifest(disk: &dyn DiskRead, dir: &FileName) -> Result<Manifest, Damage> {
     let file = checkpoint::checkpoint_file(dir);
     let body = read_sealed(disk, &file, CHECKPOINT_MAGIC)?;
     Manifest::decode(body).ok_or_else(|| Damage::whole_file(&file, "not a checkpoint"))
@@ -544,7 +544,7 @@ fn read_manifest(disk: &impl DiskRead, dir: &FileName) -> Result<Manifest, Damag
 
 /// The newest intact index image. Newer images that are damaged are added to `damage`.
 fn read_image(
-    disk: &impl DiskRead,
+    disk: &dyn DiskRead,
     dir: &FileName,
     names: &[String],
     damage: &mut Vec<Damage>,
@@ -565,7 +565,7 @@ fn read_image(
     None
 }
 
-fn read_sealed(disk: &impl DiskRead, file: &FileName, magic: [u8; 8]) -> Result<Bytes, Damage> {
+fn read_sealed(disk: &dyn DiskRead, file: &FileName, magic: [u8; 8]) -> Result<Bytes, Damage> {
     sealed::read(disk, file, magic).map_err(|error| match error {
         RevLogError::Corrupt { what, .. } => Damage::whole_file(file, what),
         RevLogError::Missing { .. } => Damage::whole_file(file, "missing"),

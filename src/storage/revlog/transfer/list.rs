@@ -136,7 +136,7 @@ impl SegmentList {
     }
 
     /// Reads a stored list. `None`: the file is something else, such as a bbolt database.
-    pub fn read(disk: &impl DiskRead, file: &FileName) -> Result<Option<SegmentList>, RevLogError> {
+    pub fn read(disk: &dyn DiskRead, file: &FileName) -> Result<Option<SegmentList>, RevLogError> {
         if disk.read_at(file, 0, MAGIC.len())? != MAGIC[..] {
             return Ok(None);
         }

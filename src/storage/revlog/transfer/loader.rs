@@ -5,15 +5,15 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::SegmentList;
-use crate::disk::{DiskRead, FileName};
+use crate::disk::{DiskRead, DiskReader, FileName};
 use crate::revlog::recover::{BatchReader, corrupt, index_batch};
 use crate::revlog::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentName, chain_of_header};
 use crate::revlog::{RevLogError, RevLogOptions, RevisionLog, RevisionRecord, TableRecord, record};
 
 /// Reads received segments one batch at a time. It writes nothing, so after a crash it can simply
 /// begin again. Unlike recovery, it accepts no torn tail: all files were synced before their list.
-pub struct SegmentLoader<R> {
-    log: RevisionLog<R>,
+pub struct SegmentLoader {
+    log: RevisionLog,
     /// The applied index that the last batch must have.
     index: u64,
     /// The lengths of the segments that are not open yet.
@@ -32,14 +32,14 @@ pub struct LoadedBatch {
     pub revisions: Vec<RevisionRecord>,
 }
 
-impl<R: DiskRead> SegmentLoader<R> {
+impl SegmentLoader {
     /// Begins with the segments of `list`, which are in their directory beside `log_dir`.
     pub fn new(
-        reader: R,
+        reader: DiskReader,
         log_dir: &FileName,
         options: RevLogOptions,
         list: &SegmentList,
-    ) -> SegmentLoader<R> {
+    ) -> SegmentLoader {
         SegmentLoader {
             log: RevisionLog::empty(reader, list.id.dir(log_dir), options),
             index: list.id.index,
@@ -89,12 +89,12 @@ impl<R: DiskRead> SegmentLoader<R> {
     }
 
     /// The log, which is complete once [`SegmentLoader::next_batch`] has returned `None`.
-    pub fn log_mut(&mut self) -> &mut RevisionLog<R> {
+    pub fn log_mut(&mut self) -> &mut RevisionLog {
         &mut self.log
     }
 
     /// Consumes the loader, and returns the log of [`SegmentLoader::log_mut`].
-    pub fn into_log(self) -> RevisionLog<R> {
+    pub fn into_log(self) -> RevisionLog {
         self.log
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use bytes::Bytes;
 use norn_storage::revlog::{Batch, RevLogOptions, RevisionLog, RevisionRecord};
 use norn_storage::wal::{Save, UnencodedEntry, Wal, WalEntry, WalOptions};
-use norn_storage::{DiskError, DiskOp, DiskRead, FileName, MemDisk};
+use norn_storage::{DiskError, DiskOp, DiskRead, DiskReader, FileName, MemDisk};
 
 use crate::revlog_workload;
 use crate::support::{Rng, execute_ops};
@@ -172,7 +172,7 @@ impl DiskRead for CountingDisk {
 }
 
 /// Scans in steps of three revisions, as background tasks do.
-fn scan_in_steps(log: &RevisionLog<impl DiskRead>) -> Vec<Bytes> {
+fn scan_in_steps(log: &RevisionLog) -> Vec<Bytes> {
     let mut values = Vec::new();
     let mut next = Some(0);
     while let Some(from) = next.take() {
@@ -196,7 +196,8 @@ fn revision_log_shares_large_values_and_a_scan_reads_them_once() {
     let dir = revlog_workload::dir();
     let reader = CountingDisk { disk: disk.clone(), read_bytes: Arc::default() };
     let options = RevLogOptions::default();
-    let mut log = RevisionLog::create(&mut disk, reader.clone(), dir, options, 1).unwrap();
+    let handle = DiskReader::new(reader.clone());
+    let mut log = RevisionLog::create(&mut disk, handle, dir, options, 1).unwrap();
 
     let values = values(&mut Rng(1), 200);
     let record = |(main, value): (i64, &Bytes)| RevisionRecord {

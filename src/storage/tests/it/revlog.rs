@@ -155,7 +155,7 @@ fn reads_see_submitted_but_unwritten_appends() {
         waiting.push((workload.log.append(&batch, &mut ops), ops));
     }
 
-    let check = |log: &RevisionLog<MemDisk>| {
+    let check = |log: &RevisionLog| {
         for revision in &revisions {
             let found = log.read(revision.main, 0).unwrap();
             assert_eq!(found, Some((revision.value.clone(), false)));
@@ -249,7 +249,7 @@ fn missing_file_error_names_the_file() {
 /// The files of a log. Those of two salts have the same names and sizes.
 fn log_with_salt(salt: u32) -> MemDisk {
     let mut disk = fresh_disk();
-    let reader = disk.clone();
+    let reader = disk.reader();
     RevisionLog::create(&mut disk, reader, dir(), OPTS, salt).unwrap();
 
     let mut workload = Workload::new(disk, Rng(8)).unwrap();
@@ -610,7 +610,7 @@ fn output_is_deterministic() {
 fn a_revision_that_dies_during_the_last_step_of_a_collection_stays_dead() {
     let mut disk = fresh_disk();
     let options = RevLogOptions { segment_bytes: 2_000, cache_bytes: 1 << 20 };
-    let (mut log, _) = RevisionLog::open(&mut disk.clone(), disk.clone(), dir(), options).unwrap();
+    let (mut log, _) = RevisionLog::open(&mut disk.clone(), disk.reader(), dir(), options).unwrap();
     let mut ops = Vec::new();
     let mut write = |ops: &mut Vec<DiskOp>| execute_ops(&mut disk, &std::mem::take(ops)).unwrap();
 

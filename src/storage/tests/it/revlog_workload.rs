@@ -22,8 +22,8 @@ pub(crate) fn dir() -> FileName {
     file_name("member/norn")
 }
 
-pub(crate) fn open(disk: &mut MemDisk) -> Result<(RevisionLog<MemDisk>, Recovered), RevLogError> {
-    let reader = disk.clone();
+pub(crate) fn open(disk: &mut MemDisk) -> Result<(RevisionLog, Recovered), RevLogError> {
+    let reader = disk.reader();
     RevisionLog::open(disk, reader, dir(), OPTS)
 }
 
@@ -62,11 +62,7 @@ impl LogModel {
     }
 }
 
-pub(crate) fn scan(
-    log: &RevisionLog<MemDisk>,
-    from: (i64, i64),
-    to: i64,
-) -> Result<Revisions, RevLogError> {
+pub(crate) fn scan(log: &RevisionLog, from: (i64, i64), to: i64) -> Result<Revisions, RevLogError> {
     let mut found = Revisions::new();
     let mut last = (-1, -1);
     log.scan(from, to, &mut |main, sub, tombstone, value| {
@@ -78,7 +74,7 @@ pub(crate) fn scan(
     Ok(found)
 }
 
-pub(crate) fn tables(log: &RevisionLog<MemDisk>) -> Tables {
+pub(crate) fn tables(log: &RevisionLog) -> Tables {
     let mut tables = Tables::new();
     for table in Table::ALL {
         for (key, value) in log.table(table).iter() {
@@ -88,7 +84,7 @@ pub(crate) fn tables(log: &RevisionLog<MemDisk>) -> Tables {
     tables
 }
 
-pub(crate) fn save_index(log: &mut RevisionLog<MemDisk>, image: Vec<Bytes>, ops: &mut Vec<DiskOp>) {
+pub(crate) fn save_index(log: &mut RevisionLog, image: Vec<Bytes>, ops: &mut Vec<DiskOp>) {
     let mut writer = log.begin_index(ops);
     for chunk in image {
         writer.write(chunk, ops);
@@ -98,7 +94,7 @@ pub(crate) fn save_index(log: &mut RevisionLog<MemDisk>, image: Vec<Bytes>, ops:
 
 pub(crate) struct Workload {
     pub(crate) disk: MemDisk,
-    pub(crate) log: RevisionLog<MemDisk>,
+    pub(crate) log: RevisionLog,
     pub(crate) rng: Rng,
     pub(crate) model: LogModel,
     pub(crate) durable_applied: u64,
@@ -315,11 +311,7 @@ impl Workload {
 
     /// Opens the log after a crash and checks that it has everything that was durable. Returns the
     /// log and its model.
-    pub(crate) fn check_recovery(
-        &self,
-        disk: &mut MemDisk,
-        at: &str,
-    ) -> (RevisionLog<MemDisk>, LogModel) {
+    pub(crate) fn check_recovery(&self, disk: &mut MemDisk, at: &str) -> (RevisionLog, LogModel) {
         let (log, recovered) = open(disk).unwrap_or_else(|error| panic!("{at}: {error}"));
         let applied = recovered.applied_index;
         assert!(

@@ -75,8 +75,8 @@ impl Transfer {
         disk
     }
 
-    fn load(&self, disk: &MemDisk) -> Result<RevisionLog<MemDisk>, RevLogError> {
-        let mut loader = SegmentLoader::new(disk.clone(), &file_name("rev"), OPTIONS, &self.list);
+    fn load(&self, disk: &MemDisk) -> Result<RevisionLog, RevLogError> {
+        let mut loader = SegmentLoader::new(disk.reader(), &file_name("rev"), OPTIONS, &self.list);
         let mut rows = Vec::new();
         let mut revisions = Vec::new();
         while let Some(batch) = loader.next_batch()? {
@@ -110,7 +110,7 @@ fn received_segments_become_a_log_that_survives_a_power_loss() {
         execute_ops(&mut disk, &ops).unwrap();
         disk.crash(seed);
 
-        let reader = disk.clone();
+        let reader = disk.reader();
         let (log, recovered) =
             RevisionLog::open(&mut disk, reader, transfer.dir(), OPTIONS).unwrap();
         assert_eq!(recovered.applied_index, 78);
