@@ -354,9 +354,6 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
                 state.members.borrow_mut()[node].may_end = true;
             }
         }
-        Fault::AtElection { .. } | Fault::Upon { .. } | Fault::PauseLeader { .. } => {
-            unreachable!("no longer drawn")
-        }
         Fault::Full { node, room_bytes, for_us } => {
             let node = state.pick_member(node);
             limit_disk(node, world::disk_of(node).used_bytes() + room_bytes, for_us);

@@ -37,20 +37,6 @@ pub enum Fault {
     Transfer {
         node: usize,
     },
-    /// No longer drawn: rules have taken the place of this fault and the next two.
-    AtElection {
-        act: TargetedFault,
-        after_us: u64,
-        for_us: u64,
-    },
-    Upon {
-        node: usize,
-        act: TargetedFault,
-        for_us: u64,
-    },
-    PauseLeader {
-        for_us: u64,
-    },
     /// A file is corrupted, in the way that `draw` selects. Usually the machine loses power first.
     Rot {
         node: usize,
@@ -84,14 +70,6 @@ pub enum Fault {
     },
 }
 
-/// A fault that targets one member, usually a new leader.
-#[derive(Clone, Copy, Debug)]
-pub enum TargetedFault {
-    Crash,
-    Pause,
-    Isolate(Direction),
-}
-
 /// Directions in which a member is cut off.
 #[derive(Clone, Copy, Debug)]
 pub enum Direction {
@@ -117,9 +95,6 @@ impl Fault {
             | Fault::Upgrade { down_us: us, .. }
             | Fault::Partition { for_us: us, .. }
             | Fault::Pause { for_us: us, .. }
-            | Fault::AtElection { for_us: us, .. }
-            | Fault::Upon { for_us: us, .. }
-            | Fault::PauseLeader { for_us: us }
             | Fault::Full { for_us: us, .. } => *us = ENDLESS_US,
             Fault::FailSync { .. } | Fault::Transfer { .. } | Fault::Stray { .. } => {}
         }
@@ -140,15 +115,16 @@ impl Direction {
 }
 
 macro_rules! fault_kinds {
-    ($($kind:ident = $name:literal,)*) => {
-        /// Kinds of faults in both tiers, to name and count them.
+    ($($kind:ident = $number:tt: $name:literal,)*) => {
+        /// Kinds of faults in both tiers, to name and count them. The numbers are part of a
+        /// trace's hash, so a saved case replays only while they stay the same.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
         pub enum FaultKind {
-            $($kind,)*
+            $($kind = $number,)*
         }
 
         impl FaultKind {
-            pub const ALL: [FaultKind; 30] = [$(FaultKind::$kind),*];
+            pub const ALL: [FaultKind; 28] = [$(FaultKind::$kind),*];
 
             pub fn name(self) -> &'static str {
                 match self {
@@ -160,43 +136,45 @@ macro_rules! fault_kinds {
 }
 
 fault_kinds! {
-    Kill = "kill",
-    PowerLoss = "power loss",
-    KillInBatch = "kill in a batch",
-    PowerLossInBatch = "power loss in a batch",
-    CrashAndCutStart = "crash, also while opening",
-    Blackout = "blackout",
-    Partition = "partition",
-    Pause = "pause",
-    FailSync = "failed sync",
-    Transfer = "transfer",
-    AtElection = "upon an election",
-    PauseLeader = "pause of a leader",
-    Rot = "damaged file",
-    Full = "full disk",
-    Unreadable = "failed read",
-    Stray = "misdirected write",
-    Upgrade = "upgrade",
-    Garble = "damaged message",
-    Sever = "reset connections",
-    Deaf = "client cut off",
-    Jump = "clock jump",
-    Drift = "clock rate",
-    Nonsense = "garbage between peers",
-    Rolling = "rolling restart",
-    LongPause = "long pause",
-    SlowLinks = "slow links",
-    Quota = "quota used up",
-    NarrowLinks = "low bandwidth",
-    SetBack = "wall clock set back",
-    SlowTurns = "slow turns",
+    Kill = 0: "kill",
+    PowerLoss = 1: "power loss",
+    KillInBatch = 2: "kill in a batch",
+    PowerLossInBatch = 3: "power loss in a batch",
+    CrashAndCutStart = 4: "crash, also while opening",
+    Blackout = 5: "blackout",
+    Partition = 6: "partition",
+    Pause = 7: "pause",
+    FailSync = 8: "failed sync",
+    Transfer = 9: "transfer",
+    Rot = 12: "damaged file",
+    Full = 13: "full disk",
+    Unreadable = 14: "failed read",
+    Stray = 15: "misdirected write",
+    Upgrade = 16: "upgrade",
+    Garble = 17: "damaged message",
+    Sever = 18: "reset connections",
+    Deaf = 19: "client cut off",
+    Jump = 20: "clock jump",
+    Drift = 21: "clock rate",
+    Nonsense = 22: "garbage between peers",
+    Rolling = 23: "rolling restart",
+    LongPause = 24: "long pause",
+    SlowLinks = 25: "slow links",
+    Quota = 26: "quota used up",
+    NarrowLinks = 27: "low bandwidth",
+    SetBack = 28: "wall clock set back",
+    SlowTurns = 29: "slow turns",
 }
 
 impl FaultKind {
+    /// The position of this kind in [`FaultKind::ALL`].
+    pub(crate) fn position(self) -> usize {
+        FaultKind::ALL.iter().position(|kind| *kind == self).expect("every kind is listed")
+    }
+
     /// Whether a short sweep of a tier must have faults of this kind.
     pub fn occurs_in_tier(self, is_cluster: bool) -> bool {
         match self {
-            FaultKind::AtElection | FaultKind::PauseLeader => false,
             FaultKind::Unreadable | FaultKind::Stray | FaultKind::Upgrade | FaultKind::Garble => {
                 !is_cluster
             }
@@ -220,8 +198,6 @@ impl Fault {
             Fault::Pause { .. } => FaultKind::Pause,
             Fault::FailSync { .. } => FaultKind::FailSync,
             Fault::Transfer { .. } => FaultKind::Transfer,
-            Fault::AtElection { .. } | Fault::Upon { .. } => FaultKind::AtElection,
-            Fault::PauseLeader { .. } => FaultKind::PauseLeader,
             Fault::Rot { .. } => FaultKind::Rot,
             Fault::Full { .. } => FaultKind::Full,
             Fault::Unreadable { .. } => FaultKind::Unreadable,
@@ -236,7 +212,6 @@ impl Fault {
             Fault::Crash { node, .. }
             | Fault::Pause { node, .. }
             | Fault::FailSync { node, .. }
-            | Fault::Upon { node, .. }
             | Fault::Rot { node, .. }
             | Fault::Full { node, .. }
             | Fault::Unreadable { node, .. }
@@ -244,9 +219,7 @@ impl Fault {
             | Fault::Upgrade { node, .. }
             | Fault::Transfer { node } => Some(node),
             Fault::Blackout { .. }
-            | Fault::Partition { .. }
-            | Fault::AtElection { .. }
-            | Fault::PauseLeader { .. } => None,
+            | Fault::Partition { .. } => None,
         }
     }
 }

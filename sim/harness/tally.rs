@@ -59,7 +59,7 @@ impl EventCounts {
                     _ => 1,
                 }
             }
-            EventKind::Fault { kind, .. } => return self.faults[kind as usize] += 1,
+            EventKind::Fault { kind, .. } => return self.faults[kind.position()] += 1,
             EventKind::Drop { is_cut, .. } => {
                 if is_cut {
                     2

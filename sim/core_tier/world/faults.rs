@@ -93,9 +93,6 @@ impl World {
                 self.trace.faults.add_to_cluster(ClusterFault::LeadershipTransfer, self.now, 0);
                 self.turn(self.fault_target(node), NodeInput::TransferLeadership);
             }
-            Fault::AtElection { .. } | Fault::Upon { .. } | Fault::PauseLeader { .. } => {
-                unreachable!("no longer drawn")
-            }
         }
     }
 
