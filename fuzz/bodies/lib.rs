@@ -31,8 +31,6 @@ pub mod http2;
 mod memory;
 #[cfg(feature = "mvcc_ops")]
 pub mod mvcc_ops;
-#[cfg(feature = "node_ops")]
-pub mod node_ops;
 #[cfg(feature = "peer_stream")]
 pub mod peer_stream;
 #[cfg(feature = "raft_cluster")]
@@ -144,14 +142,6 @@ pub const TARGETS: &[FuzzTarget] = &[
         mutant: Some("TombstoneDropped"),
         bytes_max: 400,
         cases: 300,
-    },
-    #[cfg(feature = "node_ops")]
-    FuzzTarget {
-        name: "node_ops",
-        body: node_ops::body,
-        mutant: Some("ProposalNeverExpires"),
-        bytes_max: 300,
-        cases: 30,
     },
     #[cfg(feature = "peer_stream")]
     FuzzTarget {

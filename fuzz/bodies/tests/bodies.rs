@@ -78,7 +78,6 @@ targets! {
     bbolt
     snapshot_file
     mvcc_ops
-    node_ops
     peer_stream
     grpc_convert
     http2

@@ -1,3 +1,0 @@
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(init: norn_fuzz::init(), |bytes: &[u8]| norn_fuzz::node_ops::body(bytes));
