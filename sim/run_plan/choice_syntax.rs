@@ -3,6 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use jiff::fmt::friendly::{Spacing, SpanParser, SpanPrinter};
+
 use norn_harness::rng::Rng;
 
 use crate::run_plan::case::Tier;
@@ -92,7 +94,7 @@ fn interval_us(run: &Options, rng: &mut Rng) -> u64 {
 
 /// A duration as one word of a command line.
 fn format_duration(duration: Duration) -> String {
-    humantime::format_duration(duration).to_string().replace(' ', "")
+    SpanPrinter::new().spacing(Spacing::None).unsigned_duration_to_string(&duration)
 }
 
 /// The values that `--faults` takes.
@@ -127,7 +129,8 @@ impl Choices {
     }
 
     pub(crate) fn set_duration(&mut self, text: &str) -> Result<(), String> {
-        let duration = humantime::parse_duration(text).ok().filter(|time| DURATIONS.contains(time));
+        let parsed = SpanParser::new().parse_unsigned_duration(text);
+        let duration = parsed.ok().filter(|time| DURATIONS.contains(time));
         let limits = || format!("--duration {text}: give 1s to 1h, with a unit, as in 10m");
 
         self.duration = Some(duration.ok_or_else(limits)?);

@@ -42,7 +42,7 @@ fn last_logged_time(cluster: &Cluster) -> SystemTime {
     let log = cluster.log(MEMBER);
     let line: serde_json::Value = serde_json::from_str(log.lines().last().unwrap()).unwrap();
 
-    humantime::parse_rfc3339(line["ts"].as_str().unwrap()).unwrap()
+    line["ts"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap().try_into().unwrap()
 }
 
 #[test]
