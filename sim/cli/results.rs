@@ -4,7 +4,7 @@ use norn_harness::case_result::CaseResult;
 use norn_harness::report::RunStatus;
 use serde::Serialize;
 
-use crate::cli::COMMIT;
+use crate::cli::built_commit;
 use crate::run_plan::case::{Case, profile_name};
 
 /// The result of one seed. `docs/internals/simulator.md` describes the fields.
@@ -43,7 +43,7 @@ impl SeedResult {
             invariant: ran.invariant.clone(),
             report: (ran.exit != RunStatus::Pass).then(|| ran.text.clone()),
             command: case.command_line(),
-            commit: COMMIT,
+            commit: built_commit(),
             trace: format!("{:016x}", ran.stats.hash),
             cpu_seconds: ran.stats.cpu_us as f64 / 1e6,
             name: case.name(),

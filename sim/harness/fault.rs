@@ -218,8 +218,7 @@ impl Fault {
             | Fault::Stray { node, .. }
             | Fault::Upgrade { node, .. }
             | Fault::Transfer { node } => Some(node),
-            Fault::Blackout { .. }
-            | Fault::Partition { .. } => None,
+            Fault::Blackout { .. } | Fault::Partition { .. } => None,
         }
     }
 }

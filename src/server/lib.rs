@@ -48,7 +48,7 @@ pub fn go_arch() -> &'static str {
     }
 }
 
-/// The commit that this crate was built from: `NORN_COMMIT` at build time, or else git's `HEAD`,
-/// or `unknown`. Uncommitted changes are not reflected.
+/// The commit that this crate was built from: `NORN_COMMIT` at build time, or else git's `HEAD`
+/// in an optimized build, or `unknown`. Uncommitted changes are not reflected.
 #[doc(hidden)]
 pub const COMMIT: &str = env!("NORN_BUILD_COMMIT");

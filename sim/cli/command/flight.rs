@@ -6,7 +6,7 @@ use std::process::Command;
 use norn_harness::page;
 use norn_harness::report::{RunStatus, collapse_padding};
 
-use super::COMMIT;
+use super::built_commit;
 use crate::cli::args::Args;
 use crate::cli::launch::Launcher;
 use crate::cli::mutant_list;
@@ -45,7 +45,7 @@ pub(super) fn flight(args: &Args) -> Result<RunStatus, String> {
 fn write_page(args: &Args, summary: &Summary, path: &str) -> Result<(), String> {
     let header = page::PageHeader {
         title: format!("recorded: {}", args.paths.join(", ")),
-        commit: COMMIT.to_owned(),
+        commit: built_commit().to_owned(),
         replay: format!("norn-sim flight {}", args.paths.join(" ")),
     };
     let html = page::render(&summary.recording, &header);

@@ -17,7 +17,7 @@ use norn_harness::report::RunStatus;
 
 use crate::cli::args::{Args, Command};
 use crate::cli::runner::Runner;
-use crate::cli::{COMMIT, coverage, mutants, regressions};
+use crate::cli::{built_commit, coverage, mutants, regressions};
 use crate::run_plan::case::Case;
 use crate::run_plan::description::CaseDescription;
 
@@ -136,7 +136,7 @@ fn print_injected(records: &[TraceRecord]) {
 fn format_result(case: &Case, ran: &CaseResult) -> String {
     let mut text = ran.text.clone();
     if ran.exit != RunStatus::Pass {
-        text += &format!("commit {}\nreplay: {}\n", COMMIT, case.command_line());
+        text += &format!("commit {}\nreplay: {}\n", built_commit(), case.command_line());
     }
     text
 }

@@ -3,7 +3,7 @@
 use norn_harness::page;
 use norn_harness::report::RunStatus;
 
-use super::{COMMIT, format_result, selected_case};
+use super::{built_commit, format_result, selected_case};
 use crate::cli::args::Args;
 use crate::cli::runner::Runner;
 
@@ -19,7 +19,7 @@ pub(super) fn write_report(args: &Args) -> Result<RunStatus, String> {
 
     let head = page::PageHeader {
         title: format!("{}, seed {}", case.tier.name(), case.seed),
-        commit: COMMIT.to_owned(),
+        commit: built_commit().to_owned(),
         replay,
     };
     let text = page::render(&recording, &head);

@@ -6,7 +6,7 @@ use std::path::Path;
 use norn_harness::failure_file::SavedFailure;
 use norn_harness::report::RunStatus;
 
-use super::{COMMIT, format_result, run_verbosely};
+use super::{built_commit, format_result, run_verbosely};
 use crate::cli::args::Args;
 use crate::cli::runner::Runner;
 use crate::run_plan::case::Case;
@@ -21,7 +21,7 @@ pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
         "{file}: {}\nsaved at commit {}, this is {}",
         case.command_line(),
         saved.commit,
-        COMMIT
+        built_commit()
     );
 
     let ran = run_verbosely(args, &runner, &case)?;
@@ -43,7 +43,7 @@ pub(super) fn replay(args: &Args) -> Result<RunStatus, String> {
         ran.stats.hash,
         ran.invariant.as_deref().unwrap_or("passed"),
     );
-    if saved.commit != COMMIT {
+    if saved.commit != built_commit() {
         println!("Another commit may behave differently: try the one that it was saved at.");
     }
     Ok(RunStatus::Difference)

@@ -7,7 +7,7 @@ use norn_harness::failure_file::SavedFailure;
 use norn_harness::report::RunStatus;
 use norn_harness::shrink::{Budget, Search};
 
-use super::{COMMIT, format_result, print_injected, selected_case};
+use super::{built_commit, format_result, print_injected, selected_case};
 use crate::cli::args::Args;
 use crate::cli::runner::Runner;
 use crate::cli::shrink::describe_size;
@@ -16,7 +16,7 @@ use crate::run_plan::case::Case;
 pub(super) fn shrink(args: &Args) -> Result<RunStatus, String> {
     let case = selected_case(args)?;
     let runner = Runner::new([&case])?;
-    println!("commit {}, {}", COMMIT, case.command_line());
+    println!("commit {}, {}", built_commit(), case.command_line());
 
     let budget = Budget::new(args.runs, args.time);
     let Some(mut search) = Search::begin(&case, budget, |case: &Case| runner.run_and_count(case))?
@@ -48,7 +48,7 @@ pub(super) fn shrink(args: &Args) -> Result<RunStatus, String> {
 
     let name = args.out.clone().unwrap_or_else(|| format!("{}.case", case.name()));
     let file = PathBuf::from(name);
-    SavedFailure::new(shrunk.flags(), &ran, COMMIT).write(&file)?;
+    SavedFailure::new(shrunk.flags(), &ran, built_commit()).write(&file)?;
     println!("replay: cargo sim replay {}", file.display());
     Ok(RunStatus::Pass)
 }

@@ -10,7 +10,7 @@ use norn_harness::failure_file::SavedFailure;
 use norn_harness::report::{RunStatus, Stats};
 use norn_harness::tally::EventCounts;
 
-use super::{COMMIT, format_result};
+use super::{built_commit, format_result};
 use crate::cli::args::{Args, Command, Format};
 use crate::cli::parallel;
 use crate::cli::progress::Progress;
@@ -50,7 +50,8 @@ pub(super) fn sweep(args: &Args) -> Result<RunStatus, String> {
     if is_text {
         let Case { profile, seed, .. } = first;
         println!(
-            "commit {COMMIT}, profile {profile:?}, {count} seeds from {seed} to {}",
+            "commit {}, profile {profile:?}, {count} seeds from {seed} to {}",
+            built_commit(),
             last.seed
         );
     }
@@ -130,7 +131,7 @@ fn report_case(args: &Args, case: &Case, ran: &CaseResult) -> Result<(), String>
 
     if has_failed && let Some(dir) = &args.keep {
         let file = Path::new(dir).join(format!("{}.case", case.name()));
-        SavedFailure::new(case.flags(), ran, COMMIT).write(&file)?;
+        SavedFailure::new(case.flags(), ran, built_commit()).write(&file)?;
         text += &format!("kept: {}\n", file.display());
     }
 

@@ -15,7 +15,7 @@ pub(crate) const CRATES: [&str; 7] =
 pub(crate) const DRAWN_PER_CRATE: usize = 200;
 
 /// Files and directories with these names are not part of the product.
-const NOT_THE_PRODUCT: [&str; 5] = ["tests", "tests.rs", "examples", "build.rs", "main.rs"];
+const NOT_THE_PRODUCT: [&str; 5] = ["tests", "tests.rs", "examples", "build", "main.rs"];
 /// Prefixes of the paths under `src` that no simulation runs, or that are part of the simulator.
 /// docs/internals/simulator.md lists them under "Limitations".
 const NOT_SIMULATED: [&str; 35] = [

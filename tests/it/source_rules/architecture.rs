@@ -20,7 +20,7 @@ struct CrateSource {
 }
 
 const SOURCES: &[CrateSource] = &[
-    CrateSource { root: "src/server", excluded: &["tests"], state: "" },
+    CrateSource { root: "src/server", excluded: &["build", "tests"], state: "" },
     CrateSource { root: "src/node", excluded: &["tests"], state: "" },
     CrateSource {
         root: "src/membership",
@@ -113,10 +113,7 @@ impl Modules {
             for entry in std::fs::read_dir(&directory).expect("a directory") {
                 let path = entry.expect("an entry").path();
                 let within = path.strip_prefix(&root).expect("within");
-                // The build script is not a module.
-                let is_exempt = within == Path::new("build.rs");
-                if is_exempt || source.excluded.iter().any(|excluded| within == Path::new(excluded))
-                {
+                if source.excluded.iter().any(|excluded| within == Path::new(excluded)) {
                     continue;
                 }
                 if path.is_dir() {
