@@ -1,7 +1,7 @@
 //! The bodies of the fuzz targets, without any fuzzer.
 //!
 //! Each body takes arbitrary bytes and panics if an invariant is violated. libFuzzer runs them from
-//! `fuzz/targets`, and this crate's tests run them on stable over the corpus and random inputs.
+//! `fuzz/targets`, and this crate's tests run them over the corpus.
 //! Structured bodies decode their operations from the bytes with `FuzzInput`, so a corpus is plain
 //! files and no input is wasted.
 
@@ -70,143 +70,55 @@ pub struct FuzzTarget {
     /// The mutant that this target must detect from an empty corpus. `None` if it has none. The
     /// canary has none, because it fails by itself.
     mutant: Option<&'static str>,
-    /// Length limit of the random inputs of the stable test.
-    pub bytes_max: usize,
-    /// Number of random inputs in the stable test: about a second's worth.
-    pub cases: u32,
 }
 
 /// Every target of this build, the canary first.
 pub const TARGETS: &[FuzzTarget] = &[
-    FuzzTarget { name: "canary", body: canary::body, mutant: None, bytes_max: 8, cases: 0 },
+    FuzzTarget { name: "canary", body: canary::body, mutant: None },
     #[cfg(feature = "wal_frame")]
-    FuzzTarget {
-        name: "wal_frame",
-        body: wal_frame::body,
-        mutant: Some("WalChecksumUnread"),
-        bytes_max: 400,
-        cases: 2000,
-    },
+    FuzzTarget { name: "wal_frame", body: wal_frame::body, mutant: Some("WalChecksumUnread") },
     #[cfg(feature = "wal_replay")]
-    FuzzTarget {
-        name: "wal_replay",
-        body: wal_replay::body,
-        mutant: Some("WalTailUnrepaired"),
-        bytes_max: 600,
-        cases: 1000,
-    },
+    FuzzTarget { name: "wal_replay", body: wal_replay::body, mutant: Some("WalTailUnrepaired") },
     #[cfg(feature = "raft_log")]
-    FuzzTarget {
-        name: "raft_log",
-        body: raft_log::body,
-        mutant: Some("LogStableWithoutTerm"),
-        bytes_max: 600,
-        cases: 2000,
-    },
+    FuzzTarget { name: "raft_log", body: raft_log::body, mutant: Some("LogStableWithoutTerm") },
     #[cfg(feature = "raft_cluster")]
-    FuzzTarget {
-        name: "raft_cluster",
-        body: raft_cluster::body,
-        mutant: Some("VoteTwice"),
-        bytes_max: 1200,
-        cases: 300,
-    },
+    FuzzTarget { name: "raft_cluster", body: raft_cluster::body, mutant: Some("VoteTwice") },
     #[cfg(feature = "revision_log")]
     FuzzTarget {
         name: "revision_log",
         body: revision_log::body,
         mutant: Some("RevlogChainUnread"),
-        bytes_max: 700,
-        cases: 500,
     },
     #[cfg(feature = "bbolt")]
-    FuzzTarget {
-        name: "bbolt",
-        body: bbolt::body,
-        mutant: Some("BoltElementUnchecked"),
-        bytes_max: 500,
-        cases: 500,
-    },
+    FuzzTarget { name: "bbolt", body: bbolt::body, mutant: Some("BoltElementUnchecked") },
     #[cfg(feature = "snapshot_file")]
     FuzzTarget {
         name: "snapshot_file",
         body: snapshot_file::body,
         mutant: Some("SnapChecksumUnread"),
-        bytes_max: 300,
-        cases: 2000,
     },
     #[cfg(feature = "mvcc_ops")]
-    FuzzTarget {
-        name: "mvcc_ops",
-        body: mvcc_ops::body,
-        mutant: Some("TombstoneDropped"),
-        bytes_max: 400,
-        cases: 300,
-    },
+    FuzzTarget { name: "mvcc_ops", body: mvcc_ops::body, mutant: Some("TombstoneDropped") },
     #[cfg(feature = "peer_stream")]
-    FuzzTarget {
-        name: "peer_stream",
-        body: peer_stream::body,
-        mutant: Some("AppendPositionKept"),
-        bytes_max: 300,
-        cases: 2000,
-    },
+    FuzzTarget { name: "peer_stream", body: peer_stream::body, mutant: Some("AppendPositionKept") },
     #[cfg(feature = "grpc_convert")]
     FuzzTarget {
         name: "grpc_convert",
         body: grpc_convert::body,
         mutant: Some("RequestLengthUnchecked"),
-        bytes_max: 200,
-        cases: 100,
     },
     #[cfg(feature = "http2")]
-    FuzzTarget {
-        name: "http2",
-        body: http2::body,
-        mutant: Some("PaddingKept"),
-        bytes_max: 400,
-        cases: 2000,
-    },
+    FuzzTarget { name: "http2", body: http2::body, mutant: Some("PaddingKept") },
     #[cfg(feature = "flags")]
-    FuzzTarget {
-        name: "flags",
-        body: flags::body,
-        mutant: Some("DurationWithoutUnit"),
-        bytes_max: 80,
-        cases: 2000,
-    },
+    FuzzTarget { name: "flags", body: flags::body, mutant: Some("DurationWithoutUnit") },
     #[cfg(feature = "gateway_json")]
-    FuzzTarget {
-        name: "gateway_json",
-        body: gateway_json::body,
-        mutant: Some("JsonEscapeUnread"),
-        bytes_max: 120,
-        cases: 2000,
-    },
+    FuzzTarget { name: "gateway_json", body: gateway_json::body, mutant: Some("JsonEscapeUnread") },
     #[cfg(feature = "config")]
-    FuzzTarget {
-        name: "config",
-        body: config::body,
-        mutant: Some("FileDurationInMillis"),
-        bytes_max: 120,
-        cases: 1000,
-    },
+    FuzzTarget { name: "config", body: config::body, mutant: Some("FileDurationInMillis") },
     #[cfg(feature = "x509")]
-    FuzzTarget {
-        name: "x509",
-        body: x509::body,
-        mutant: Some("PathLengthOffByOne"),
-        bytes_max: 40,
-        cases: 1000,
-    },
+    FuzzTarget { name: "x509", body: x509::body, mutant: Some("PathLengthOffByOne") },
     #[cfg(feature = "backup_object")]
-    FuzzTarget {
-        name: "backup_object",
-        body: backup_object::body,
-        mutant: None,
-        bytes_max: 200,
-        cases: 2000,
-    },
+    FuzzTarget { name: "backup_object", body: backup_object::body, mutant: None },
 ];
 
 /// Enables the mutant named by `NORN_PLANTED`. Each fuzz target calls this once.

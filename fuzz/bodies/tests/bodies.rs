@@ -1,4 +1,4 @@
-//! Runs every body over its corpus and over random bytes, and checks that the lists of targets
+//! Runs every body over its corpus and some over random bytes, and checks that the lists of targets
 //! agree.
 
 use std::fs;
@@ -11,6 +11,23 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 /// The `-max_len` that `fuzz/run` passes to libFuzzer, which would truncate a longer file.
 const CORPUS_FILE_BYTES_MAX: usize = 4096;
+
+/// The random inputs of a target.
+struct RandomInputs {
+    target: &'static str,
+    bytes_max: usize,
+    count: u32,
+}
+
+/// These targets take long to build with coverage guidance, so `.ci/fuzz` runs only the others.
+const UNGUIDED: &[RandomInputs] = &[
+    RandomInputs { target: "peer_stream", bytes_max: 300, count: 2000 },
+    RandomInputs { target: "flags", bytes_max: 80, count: 2000 },
+    RandomInputs { target: "gateway_json", bytes_max: 120, count: 2000 },
+    RandomInputs { target: "config", bytes_max: 120, count: 1000 },
+    RandomInputs { target: "x509", bytes_max: 40, count: 1000 },
+    RandomInputs { target: "backup_object", bytes_max: 200, count: 2000 },
+];
 
 fn fuzz_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("bodies is inside fuzz").to_owned()
@@ -27,11 +44,13 @@ fn sorted_file_names(dir: &Path) -> Vec<String> {
 /// Runs a body over random inputs, which are the same in every run. A failure prints the smallest
 /// input that still fails.
 fn run_random_inputs(target: &FuzzTarget) {
-    let config = Config { cases: target.cases, failure_persistence: None, ..Config::default() };
+    let Some(random) = UNGUIDED.iter().find(|random| random.target == target.name) else { return };
+
+    let config = Config { cases: random.count, failure_persistence: None, ..Config::default() };
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32]);
     let mut runner = TestRunner::new_with_rng(config, rng);
 
-    let inputs = proptest::collection::vec(any::<u8>(), 0..target.bytes_max);
+    let inputs = proptest::collection::vec(any::<u8>(), 0..random.bytes_max);
     let result = runner.run(&inputs, |bytes| {
         (target.body)(&bytes);
         Ok(())
@@ -95,6 +114,17 @@ fn canary_fails_on_its_trigger() {
 
     (canary.body)(b"another bird");
     assert!(catch_unwind(|| (canary.body)(b"norn")).is_err());
+}
+
+#[test]
+fn every_target_gets_either_guided_or_random_inputs() {
+    let script = fs::read_to_string(fuzz_dir().join("../.ci/fuzz")).expect(".ci/fuzz");
+
+    for name in TESTED {
+        let is_guided = script.contains(&format!(" {name}:"));
+        let is_unguided = UNGUIDED.iter().any(|random| random.target == *name);
+        assert_ne!(is_guided, is_unguided, "{name}");
+    }
 }
 
 #[test]
