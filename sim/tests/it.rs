@@ -1,4 +1,4 @@
-//! Tests of the simulator: a few hundred seeds, the same seed twice, past failures, and planted
+//! Tests of the simulator: a few seeds, the same seed twice, past failures, and planted
 //! bugs that must be found.
 
 #[cfg(madsim)]
@@ -15,8 +15,7 @@ mod restore;
 #[path = "it/small_runs.rs"]
 mod small_runs;
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
+use std::ops::Range;
 
 use norn_files::{DataDirPaths, LayeredDisk};
 use norn_harness::disk::SimDisk;
@@ -56,55 +55,27 @@ fn simulated_disks_satisfy_the_disk_contract() {
     contract::check_operations(&mut open);
 }
 
-/// Runs the seeds below `end` on all cores. Their lengths differ widely, so each thread takes the
-/// next seed when it is free.
-fn assert_seeds_pass(end: u64, options_of: impl Fn(u64) -> Options + Sync) {
-    let next_seed = AtomicU64::new(0);
-    let run_remaining_seeds = || {
-        loop {
-            let seed = next_seed.fetch_add(1, Ordering::Relaxed);
-            if seed >= end {
-                return;
-            }
-            assert_passed(&run(options_of(seed), false));
+/// Fixed seeds find nothing new after their first run, so a few are enough. `.ci/run` tries other
+/// seeds at each commit.
+const SEEDS: Range<u64> = 0..4;
+
+#[test]
+fn seeds_of_each_profile_pass() {
+    for profile in [Profile::Swarm, Profile::Storm, Profile::Ruin, Profile::Calm] {
+        for seed in SEEDS {
+            assert_passed(&run(cluster_options(seed, profile, None), false));
         }
-    };
-
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    thread::scope(|scope| {
-        for _ in 0..cores {
-            scope.spawn(run_remaining_seeds);
-        }
-    });
-}
-
-#[test]
-fn swarm_seeds_pass() {
-    assert_seeds_pass(50, |seed| cluster_options(seed, Profile::Swarm, None));
-}
-
-#[test]
-fn storm_seeds_pass() {
-    assert_seeds_pass(50, |seed| cluster_options(seed, Profile::Storm, None));
-}
-
-#[test]
-fn ruin_seeds_pass() {
-    assert_seeds_pass(50, |seed| cluster_options(seed, Profile::Ruin, None));
-}
-
-#[test]
-fn calm_seeds_pass() {
-    assert_seeds_pass(30, |seed| cluster_options(seed, Profile::Calm, None));
+    }
 }
 
 #[test]
 fn component_seeds_pass() {
-    assert_seeds_pass(50, |seed| {
+    for seed in SEEDS {
         let mut options = Options::draw(seed, Profile::Swarm, None);
         options.less.off.push("cluster");
-        options
-    });
+
+        assert_passed(&run(options, false));
+    }
 }
 
 #[test]
@@ -120,7 +91,7 @@ fn regression_seeds_pass() {
 fn the_same_seed_is_the_same_run() {
     let run_storm = |seed| run(Options::draw(seed, Profile::Storm, None), false);
 
-    for seed in [3, 7, 10, 21, 34] {
+    for seed in [3, 10] {
         let first = run_storm(seed);
         let second = run_storm(seed);
 

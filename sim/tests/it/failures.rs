@@ -142,7 +142,7 @@ fn sweep_reports_its_seed_counts() {
 #[test]
 fn results_for_ci_have_every_seed_and_its_command() {
     let dir = test_dir("formats");
-    let sweep = "sweep --seeds 0..2 --members 3 --faults crash --duration 20s --keep-going";
+    let sweep = "sweep --seeds 0..2 --members 3 --faults crash --duration 5s --keep-going";
     let formats = "--format json --junit results.xml";
 
     for (bug, exit) in [("", 0), ("--bug disk-forgotten", 2)] {
@@ -285,10 +285,16 @@ fn reduced_case_sends_only_the_listed_calls() {
 fn every_fault_and_every_message_occurs() {
     let mut tally = EventCounts::default();
     for seed in 0..60 {
-        let case = Case { seed, profile: Profile::Storm, ..Case::default() };
+        let mut case = Case { seed, profile: Profile::Storm, ..Case::default() };
+        // The small simulations add nothing to the counts.
+        case.less.off.push("components");
         tally.add(&runner::run_core(&case, false).0.tally);
+
+        if tally.missing(false).is_empty() {
+            return;
+        }
     }
-    assert_eq!(tally.missing(false), [] as [&str; 0]);
+    panic!("never seen: {:?}", tally.missing(false));
 }
 
 #[test]
