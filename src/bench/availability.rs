@@ -6,7 +6,6 @@ mod failover;
 mod floods;
 mod large_store;
 mod lossy_link;
-pub(crate) mod matrix;
 mod memory;
 mod servers;
 mod traffic;
@@ -173,7 +172,7 @@ pub(crate) struct AvailabilityResults {
     /// A table with the texts, the goals and the verdicts.
     pub markdown: String,
     pub figures: Table,
-    /// Number of measurements that ended with an error. A missed goal is one only in the matrix.
+    /// Number of measurements that ended with an error. A missed goal is not an error.
     pub failures: usize,
 }
 

@@ -33,18 +33,13 @@ mod wire;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-use availability::{AvailabilityResults, matrix};
 use error::BenchError;
 use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_command::flags::{CommandLine, ParseOutcome};
 use norn_ctl::tls;
 use options::{Options, WorkloadKind};
 use run::block_on;
-
-/// The default of `--duration` in the workload matrix. Its diagonal then takes three minutes.
-const MATRIX_DURATION: Duration = Duration::from_secs(3);
 
 fn main() {
     norn_command::program::run("nornbench", "nornbench", |_, args| run_command(args));
@@ -264,26 +259,6 @@ async fn run_one_shot(
     })
 }
 
-fn run_matrix(
-    line: &CommandLine,
-    mut plan: availability::Plan,
-) -> CommandResult<AvailabilityResults> {
-    if plan.binaries.len() != 2 {
-        return bad_args("--matrix needs one --etcd");
-    }
-    if !line.is_set("duration") {
-        plan.duration = MATRIX_DURATION;
-    }
-
-    let selection =
-        matrix::Selection::parse(line.text("matrix"), |flag| non_empty_values(line, flag));
-    let programs = matrix::ClientPrograms {
-        go: line.text("go-client").into(),
-        python: line.text("python").into(),
-    };
-    Ok(matrix::run(&plan, &selection.or_else(bad_args)?, &programs))
-}
-
 /// The plan for the flags that `availability` and `large-store` have in common.
 fn scenario_plan(
     line: &CommandLine,
@@ -301,16 +276,15 @@ fn scenario_plan(
     }
 }
 
-fn run_availability(
+fn availability_plan(
     line: &CommandLine,
-    mut plan: availability::Plan,
-) -> CommandResult<AvailabilityResults> {
-    plan.rounds = line.int("rounds").max(1) as usize;
-    plan.memory_cap = (line.int("memory-cap-mb").max(1) as u64).saturating_mul(1_000_000);
-
-    match line.text("matrix") {
-        "" => availability::run(&plan).map_err(error_exit),
-        _ => run_matrix(line, plan),
+    binaries: Vec<(String, PathBuf)>,
+    load: Options,
+) -> availability::Plan {
+    availability::Plan {
+        rounds: line.int("rounds").max(1) as usize,
+        memory_cap: (line.int("memory-cap-mb").max(1) as u64).saturating_mul(1_000_000),
+        ..scenario_plan(line, binaries, load)
     }
 }
 
@@ -341,7 +315,8 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
     let mut failures = 0;
     let report = match name {
         "availability" => {
-            let results = run_availability(line, scenario_plan(line, binaries, base))?;
+            let plan = availability_plan(line, binaries, base);
+            let results = availability::run(&plan).map_err(error_exit)?;
             failures = results.failures;
             publish::availability_report(&results, args)
         }

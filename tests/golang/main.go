@@ -6,8 +6,7 @@
 //
 // The second argument selects another mode. `load` writes until it is told to stop. `once` only
 // checks for writes that were applied twice. With `through`, the single endpoint is a proxy for a
-// cluster, and no member is contacted directly. `matrix` runs a workload for nornbench, and `driver`
-// the commands on standard input.
+// cluster, and no member is contacted directly. `driver` runs the commands on standard input.
 package main
 
 import (
@@ -68,8 +67,6 @@ func main() {
 			parts = []part{{"load", load}}
 		case "driver":
 			parts = []part{{"driver", driver}}
-		case "matrix":
-			parts = []part{{"matrix", matrix}}
 		case "through":
 			s.through = true
 			parts = parts[1:]

@@ -20,7 +20,7 @@ use crate::process::{rss, status_field};
 use crate::requests::{DELETE_RANGE, RANGE, TXN, WATCH, encode_watch_create, op_put};
 use crate::wire::{DEFAULT_WINDOW, GrpcConnection};
 
-pub(crate) const BUDGET_FLAG: &str = "--memory-budget";
+const BUDGET_FLAG: &str = "--memory-budget";
 const BUDGET_MB: u64 = 256;
 const GOAL: &str = "grows by at most 384 MB; no election";
 const LARGE_VALUE_BYTES: usize = 700_000;
@@ -117,7 +117,7 @@ fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
 
 /// The peak resident memory until `is_done`. `None` if it exceeded `cap`, and the server was killed
 /// to protect the machine.
-pub(crate) fn peak_memory(pid: u32, cap: u64, is_done: &AtomicBool) -> Option<u64> {
+fn peak_memory(pid: u32, cap: u64, is_done: &AtomicBool) -> Option<u64> {
     let high_water_mark = || status_field(pid, "VmHWM:").map_or(0, |kib| kib * 1024);
     let earlier_mark = high_water_mark();
     let mut peak = 0;

@@ -4,9 +4,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use norn_tests::command::{find_tool, nornbench_path, run, server_path};
-
-use crate::documentation::first_steps::libraries_dir;
+use norn_tests::command::{nornbench_path, run, server_path};
 
 /// Runs scenarios of `availability` on Norn, and returns Norn's cell of each row.
 fn cells(only: &str) -> Vec<String> {
@@ -87,25 +85,4 @@ fn costs_of_a_large_store_are_measured() {
     for cost in [compaction, start, list] {
         assert!(cost.contains("a tenth: "), "{cost}");
     }
-}
-
-/// Norn also takes etcd's place, because it starts faster.
-#[test]
-fn matrix_runs_each_workload_through_a_slow_link() {
-    let Some(go) = find_tool("NORN_TEST_GOLANG", "norn-golang") else { return };
-    let Some(grpcio) = libraries_dir("grpcio") else { return };
-    let mut command = Command::new(nornbench_path());
-    command.args(["availability", "--matrix=diagonal", "--links=80ms", "--compaction=off"]);
-    command.args(["--shrink=100", "--duration=500ms", "--go-client"]).arg(go);
-    command.arg("--python").arg(grpcio.join("bin/python"));
-    command.arg("--norn").arg(server_path()).arg("--etcd").arg(server_path());
-    let output = run(&mut command, Duration::from_secs(180));
-    let rows = output.stdout.lines().filter(|line| line.starts_with("| ")).skip(1);
-    let rows: Vec<Vec<&str>> = rows.map(|row| row.split(" | ").collect()).collect();
-    assert_eq!(rows.len(), 5, "{output:#?}");
-    let rate = |row: &[&str]| row[7].split(',').next().unwrap().parse::<f64>().unwrap();
-    assert!(rows.iter().all(|row| row[6] == "none"), "{output:#?}");
-    // Ten puts in flight, each for a round trip of 80 ms.
-    assert!(rate(&rows[0]) > 0.0 && rate(&rows[0]) <= 125.0, "{output:#?}");
-    assert_eq!(output.status.success(), !output.stdout.contains("missed"), "{output:#?}");
 }
