@@ -145,12 +145,6 @@ static COMMANDS: &[CommandSpec] = &[
                 "",
                 "path of etcd's benchmark program: also rows for large values and mTLS",
             ),
-            flag(
-                "capacity",
-                Time,
-                "0s",
-                "also find the most Kubernetes nodes, with compactions at this interval (0: skip)",
-            ),
         ],
     ),
     spec("defrag", "Defragments while one client writes, and reports the write latency", &[]),

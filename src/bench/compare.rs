@@ -13,7 +13,7 @@ use crate::process::rss_sum;
 use crate::production::{self, Target, Workload};
 use crate::run::{Report, block_on, run_workload};
 use crate::table::Table;
-use crate::{capacity, lease, whole_store};
+use crate::{lease, whole_store};
 
 pub(crate) struct Plan {
     /// Names and binaries of the servers. The last is the baseline for the ratios.
@@ -25,8 +25,6 @@ pub(crate) struct Plan {
     pub big_keys: u64,
     /// etcd's load generator, for the production workloads.
     pub benchmark: Option<PathBuf>,
-    /// The compaction interval in the search for the most Kubernetes nodes. Zero skips that.
-    pub capacity_interval: Duration,
     pub base: Options,
 }
 
@@ -82,10 +80,6 @@ pub(crate) fn run(plan: &Plan) -> Result<ComparisonResults, BenchError> {
             }
             if let Some(benchmark) = &plan.benchmark {
                 measurement.measure_production(binary, &dir, benchmark)?;
-            }
-            // The search is itself a series of runs, and takes as long as all the rest.
-            if round == 0 && !plan.capacity_interval.is_zero() {
-                measurement.measure_capacity(binary, &dir, plan.capacity_interval)?;
             }
         }
     }
@@ -297,19 +291,6 @@ impl ServerRound<'_> {
                 self.figures.speeds.add(self.server, &name, "us", micros);
             }
         }
-        Ok(())
-    }
-
-    fn measure_capacity(
-        &mut self,
-        binary: &Path,
-        dir: &Path,
-        compact_interval: Duration,
-    ) -> Result<(), BenchError> {
-        let nodes = capacity::measure(binary, dir, self.base, compact_interval)? as f64;
-        let name = "Kubernetes nodes with a p99 under 100 ms";
-        self.figures.speeds.add(self.server, name, "nodes", nodes);
-        self.add_cost("machines per million Kubernetes nodes", "machines", 1e6 / nodes);
         Ok(())
     }
 

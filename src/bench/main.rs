@@ -2,7 +2,6 @@
 //! the server, and itself uses only a fraction of that.
 
 mod availability;
-mod capacity;
 mod chart;
 mod commands;
 mod compare;
@@ -105,7 +104,6 @@ fn parse_options(line: &CommandLine) -> CommandResult<Options> {
         seed: line.int("seed") as u64,
         pids: parse_pids(line)?,
         nodes: count("nodes") as u64,
-        compact_interval: kube::nodes::COMPACT_INTERVAL,
         watchers: count("watchers").max(1),
         streams: count("streams").max(1),
         watched_keys: count("watched-keys").max(1) as u64,
@@ -367,7 +365,6 @@ fn compare_plan(
         has_small_store: !line.bool("skip-small-store"),
         big_keys: line.int("big-keys").max(0) as u64,
         benchmark: (!benchmark.is_empty()).then(|| benchmark.into()),
-        capacity_interval: line.duration("capacity"),
         base,
     }
 }

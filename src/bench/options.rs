@@ -50,8 +50,6 @@ pub(crate) struct Options {
     pub pids: Vec<u32>,
     /// Number of nodes in the simulated Kubernetes cluster.
     pub nodes: u64,
-    /// Time between two compactions of that cluster.
-    pub compact_interval: Duration,
     pub watchers: usize,
     pub streams: usize,
     /// Number of keys over which the watchers are spread.

@@ -178,7 +178,7 @@ async fn start_load(
         }
         WorkloadKind::Nodes => {
             let apiservers = nodes::fill(shared).await?;
-            compactor = Some(spawn_compactor(options.compact_interval));
+            compactor = Some(spawn_compactor(nodes::COMPACT_INTERVAL));
             tasks.extend(nodes::watches(shared).map(spawn_local));
             tasks.extend(apiservers.into_iter().map(|apiserver| spawn_local(apiserver.run())));
         }

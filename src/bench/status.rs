@@ -23,10 +23,6 @@ impl CallFailure {
         self.message.ends_with("mvcc: required revision has been compacted")
     }
 
-    pub(crate) fn is_quota_exceeded(&self) -> bool {
-        self.message.ends_with("mvcc: database space exceeded")
-    }
-
     fn from_status(code: Code, message: &str) -> CallFailure {
         CallFailure { message: format!("{code:?}: {message}"), code: Some(code) }
     }
