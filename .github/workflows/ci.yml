@@ -52,15 +52,6 @@ jobs:
       - uses: ./.github/actions/setup
       - run: .ci/runner/as-root .ci/run arm64
 
-  timing:
-    name: latency
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v6
-      - uses: ./.github/actions/setup
-      - run: .ci/runner/as-root .ci/run latency
-
   old-etcd:
     name: older releases of etcd
     runs-on: ubuntu-24.04

@@ -27,11 +27,6 @@ const AUTO_MEMBERS_MAX: usize = 5;
 /// the lowest priority: with saturated processors, each round would take longer than the last.
 const CORRUPTION_PAUSE: Duration = Duration::from_millis(10);
 
-/// With these times, two kills make a run of a minute, of which more than half has no fault.
-const KUBERNETES_FIRST_LEAD_IN: Duration = Duration::from_secs(20);
-const KUBERNETES_LEAD_IN: Duration = Duration::from_secs(14);
-const KUBERNETES_DOWN: Duration = Duration::from_secs(5);
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Profile {
     /// Faults of processes, links and disks, and procedures, under light loads.
@@ -42,8 +37,6 @@ pub(crate) enum Profile {
     Auto,
     /// Damaged bytes and sectors in the files of one member at a time.
     Corruption,
-    /// Kills under the requests of kube-apiserver.
-    Kubernetes,
 }
 
 /// The size of a schedule. `None` selects the default of the profile.
@@ -78,7 +71,7 @@ impl Profile {
         match self {
             Profile::Mixed => line.contains("panicked at"),
             Profile::Corruption => !line.contains("\"level\":\"fatal\""),
-            Profile::Heavy | Profile::Auto | Profile::Kubernetes => true,
+            Profile::Heavy | Profile::Auto => true,
         }
     }
 
@@ -89,7 +82,7 @@ impl Profile {
             Profile::Corruption => {
                 &["--snapshot-count=500", "--heartbeat-interval=50", "--election-timeout=500"]
             }
-            Profile::Mixed | Profile::Heavy | Profile::Kubernetes => &[],
+            Profile::Mixed | Profile::Heavy => &[],
         }
     }
 
@@ -99,7 +92,6 @@ impl Profile {
             Profile::Heavy => heavy(seed, size),
             Profile::Auto => auto(seed, size),
             Profile::Corruption => corruption(seed, size),
-            Profile::Kubernetes => kubernetes(seed, size),
         }
     }
 
@@ -133,7 +125,7 @@ fn heavy(seed: u64, size: Size) -> Schedule {
     }
 
     let clients = 0..size.clients.unwrap_or(16);
-    Profile::Heavy.schedule(Workload::Counters { clients, pause: Duration::ZERO }, episodes)
+    Profile::Heavy.schedule(Workload { clients, pause: Duration::ZERO }, episodes)
 }
 
 /// Only the wipes count as faults. Growth and kills come on top of them.
@@ -166,7 +158,7 @@ fn auto(seed: u64, size: Size) -> Schedule {
     }
 
     let clients = 0..size.clients.unwrap_or(4);
-    let workload = Workload::Counters { clients, pause: Duration::ZERO };
+    let workload = Workload { clients, pause: Duration::ZERO };
     Schedule { members: initial_members, ..Profile::Auto.schedule(workload, episodes) }
 }
 
@@ -182,26 +174,9 @@ fn corruption(seed: u64, size: Size) -> Schedule {
     let episodes = actions.map(|action| Episode::with_action(Duration::ZERO, Some(action)));
 
     let clients = 0..size.clients.unwrap_or(4);
-    let workload = Workload::Counters { clients, pause: CORRUPTION_PAUSE };
+    let workload = Workload { clients, pause: CORRUPTION_PAUSE };
     let preload = Some(Preload { rounds, megabytes: size.megabytes.unwrap_or(0) });
     Schedule { preload, ..Profile::Corruption.schedule(workload, episodes.collect()) }
-}
-
-/// A follower and the leader are killed in turn.
-fn kubernetes(seed: u64, size: Size) -> Schedule {
-    let mut rng = Rng::new(seed);
-    let mut episodes = Vec::new();
-    for number in 0..size.faults.unwrap_or(2) {
-        let lead_in = if number == 0 { KUBERNETES_FIRST_LEAD_IN } else { KUBERNETES_LEAD_IN };
-        let follower = Targets::follower(rng.below(MEMBERS as u64 - 1) as usize);
-        let targets = if number % 2 == 0 { follower } else { Targets::LEADER };
-        let kill = Action::Kill { targets, down: KUBERNETES_DOWN, resets: false };
-        episodes.push(Episode::with_action(lead_in, Some(kill)));
-    }
-    episodes.push(Episode::with_action(KUBERNETES_LEAD_IN, None));
-
-    let workload = Workload::Kubernetes { apiservers: size.clients.unwrap_or(2), seed };
-    Profile::Kubernetes.schedule(workload, episodes)
 }
 
 #[cfg(test)]

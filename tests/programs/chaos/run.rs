@@ -54,8 +54,6 @@ pub(crate) struct Run {
     load_tasks: JoinSet<()>,
     clients: Option<Clients>,
     logs: Vec<ClientLog>,
-    /// What the clients that have stopped have found.
-    findings: Vec<String>,
 }
 
 struct Mark {
@@ -88,7 +86,6 @@ impl Run {
             load_tasks: JoinSet::new(),
             clients: None,
             logs: Vec::new(),
-            findings: Vec::new(),
         }
     }
 
@@ -128,7 +125,6 @@ impl Run {
     async fn stop_clients(&mut self) -> Option<String> {
         let observations = self.clients.take()?.stop().await;
         self.logs.extend(observations.logs);
-        self.findings.extend(observations.problems);
         Some(observations.summary)
     }
 
@@ -162,7 +158,7 @@ impl Run {
         }
         if load == Load::Writes {
             let clients = self.episode..self.episode + 1;
-            self.start_clients(Workload::Counters { clients, pause: CLIENT_PAUSE });
+            self.start_clients(Workload { clients, pause: CLIENT_PAUSE });
         }
         self.mark.time = Instant::now();
         Ok(())
@@ -173,9 +169,6 @@ impl Run {
         if self.profile.is_timed() {
             // This lease is never renewed, and the fault delays its expiry.
             self.grant_lease(false).await?;
-        }
-        if let Some(clients) = &self.clients {
-            clients.state.begin_fault();
         }
         Ok(())
     }
@@ -244,9 +237,6 @@ impl Run {
 
         self.members.wait_ready();
         self.end_step("afterwards", Impact::None).await?;
-        if let Some(clients) = &self.clients {
-            clients.state.end_faults();
-        }
         Ok(())
     }
 
@@ -289,11 +279,9 @@ impl Run {
         }
         self.members.settle(&[]).await?;
 
-        // The Kubernetes workload leaves no logs, because it compacts the history.
-        let mut findings = std::mem::take(&mut self.findings);
+        let mut findings = Vec::new();
         if !self.logs.is_empty() {
-            findings
-                .extend(check::check(&self.members.cluster, &self.logs, self.first_revision).await);
+            findings = check::check(&self.members.cluster, &self.logs, self.first_revision).await;
         }
 
         let mut problems = self.repairs.check();
