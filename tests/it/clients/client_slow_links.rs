@@ -6,7 +6,7 @@ use std::time::Duration;
 use norn_client::{Client, Options};
 use norn_faults::relay::{Link, Relay};
 use norn_tests::Server;
-use norn_tests::command::{nornctl_path, run, server_path};
+use norn_tests::command::{nornctl_path, run};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -68,14 +68,4 @@ async fn command_timeout_does_not_limit_locks_and_renewals() {
         command.args(["--command-timeout=10ms", "--endpoints", &link.address()]);
         run(command.args(args), TIMEOUT).ok();
     }
-}
-
-#[test]
-fn short_endurance_run_with_a_slow_link_passes() {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_norn-check"));
-    run(
-        command.args(["endurance", "--slow", "--seconds", "6", "--server"]).arg(server_path()),
-        TIMEOUT,
-    )
-    .ok();
 }

@@ -1,6 +1,6 @@
 //! `norn-client` replaces an expired auth token on every kind of call, with Norn and with etcd.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -35,14 +35,21 @@ async fn expired_tokens_are_replaced_with_etcd_3_5() {
     replaces_expired_tokens(etcd).await;
 }
 
-async fn replaces_expired_tokens(program: PathBuf) {
-    let dir = tempfile::tempdir().unwrap();
-    let key = dir.path().join("jwt.key");
+/// Starts a server with authentication. Its tokens are JWTs, which expire even while in use. It
+/// reads their key from `dir`.
+async fn start_with_short_tokens(program: PathBuf, dir: &Path) -> Server {
+    let key = dir.join("jwt.key");
     std::fs::write(&key, "a secret for this test server only").unwrap();
     let tokens = format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl=2s", key.display());
     let setup = ServerSetup::with_binary(program).with_short_timeouts();
     let server = Server::start_with(setup.flag(tokens).flag("--bcrypt-cost=4"));
     enable_auth(&server.client()).await;
+    server
+}
+
+async fn replaces_expired_tokens(program: PathBuf) {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start_with_short_tokens(program, dir.path()).await;
     let link = Relay::start(&server.client_address(), Link::default()).expect("a free port");
 
     // Each kind of call gets its own client, so that none profits from another's new token.
@@ -81,6 +88,49 @@ async fn replaces_expired_tokens(program: PathBuf) {
     let alice = Options::new(server.client_address()).user("alice", "wonder").client().unwrap();
     let denied = alice.watch("k").await.err().expect("alice may only read `a`");
     assert_eq!(denied.etcd_error(), Some(EtcdError::PermissionDenied));
+}
+
+#[tokio::test]
+async fn lock_and_unread_watch_survive_a_reset_of_a_slow_link_after_the_token_has_expired() {
+    /// Together, the values exceed the largest flow-control window of a stream.
+    const VALUES: i64 = 5;
+    const VALUE_BYTES: usize = 1 << 20;
+    const SESSION_TTL: Duration = Duration::from_secs(10);
+
+    let dir = tempfile::tempdir().unwrap();
+    let server = start_with_short_tokens(server_path().to_owned(), dir.path()).await;
+    let root = |address: String| Options::new(address).user("root", "secret").client().unwrap();
+
+    let writer = root(server.client_address());
+    for _ in 0..VALUES {
+        writer.put("bulk", vec![7; VALUE_BYTES]).await.unwrap();
+    }
+
+    let slow = Link { delay: Duration::from_millis(50), ..Link::default() };
+    let link = Relay::start(&server.client_address(), slow).expect("a free port");
+    let client = root(link.address());
+    let session = client.session(SESSION_TTL).await.unwrap();
+    let lock = session.lock("job").await.unwrap();
+    let mut unread = client.watch("bulk").start_revision(1).await.unwrap();
+
+    wait_for_expiry(&server).await;
+    link.close_connections();
+
+    // The margin tells a renewal from the jitter between the two readings of the clock.
+    let session_end = || Instant::now() + session.time_left();
+    let renewed_end = session_end() + Duration::from_secs(1);
+    until_async("a renewal beside the unread watch", TIMEOUT, async || {
+        assert!(lock.is_held(), "the lock is lost");
+        (session_end() > renewed_end).then_some(())
+    })
+    .await;
+
+    let mut versions = Vec::new();
+    while versions.last() != Some(&VALUES) {
+        let changes = timeout(TIMEOUT, unread.next()).await.expect("an event in time");
+        versions.extend(changes.unwrap().unwrap().events.iter().map(|event| event.kv.version));
+    }
+    assert_eq!(versions, Vec::from_iter(1..=VALUES));
 }
 
 /// Waits until all tokens issued so far have expired.
