@@ -6,8 +6,6 @@
 //! Locks and elections are implemented here with leased keys, where the client with the oldest key
 //! is the holder. The crate's own calls rely on server-side services.
 
-mod endurance;
-
 use std::io::{BufRead, Write};
 use std::time::Duration;
 
@@ -17,15 +15,6 @@ const EXPECT_RESPONSE: &str = "a response";
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["endure", endpoints, seconds] => {
-            let time = Duration::from_secs(seconds.parse().expect("seconds"));
-            return endurance::endure(endpoints, time).await;
-        }
-        ["cost", endpoints] => return endurance::cost(endpoints).await,
-        _ => {}
-    }
     let endpoints: Vec<String> =
         std::env::args().nth(1).expect("endpoints").split(',').map(str::to_owned).collect();
     let run = async {

@@ -38,11 +38,6 @@ impl Forwarder {
         self.process.pid()
     }
 
-    /// `None` while the process runs.
-    pub fn exit_status(&mut self) -> Option<std::process::ExitStatus> {
-        self.process.exit_status()
-    }
-
     pub fn gateway(cluster: &Cluster) -> Forwarder {
         let mut command = server_command(server_path());
         command.args(["gateway", "start", "--retry-delay=100ms"]);

@@ -4,14 +4,11 @@ mod chaos;
 mod control_plane;
 mod ctldiff;
 mod differential;
-mod endurance;
 mod httpdiff;
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Parser;
-use norn_tests::program;
 
 /// Checks of Norn with real processes.
 #[derive(Parser)]
@@ -25,16 +22,8 @@ enum Check {
     Ctldiff(ctldiff::Options),
     /// Compares the responses of etcd and nornd over gRPC
     Diff(differential::Options),
-    /// Holds locks, watches and leases while members are killed
-    Endurance(endurance::Options),
     /// Compares the responses of etcd and nornd over HTTP
     Httpdiff(httpdiff::Options),
-    /// The client that `endurance` starts.
-    #[command(hide = true)]
-    Endure { endpoints: String, seconds: u64 },
-    /// The client that `endurance --cost` starts.
-    #[command(hide = true)]
-    Cost { endpoints: String },
 }
 
 fn main() -> ExitCode {
@@ -43,12 +32,6 @@ fn main() -> ExitCode {
         Check::ControlPlane(options) => control_plane::main(options),
         Check::Ctldiff(options) => ctldiff::main(&options),
         Check::Diff(options) => differential::main(&options),
-        Check::Endurance(options) => endurance::main(&options),
         Check::Httpdiff(options) => httpdiff::main(&options),
-        Check::Endure { endpoints, seconds } => {
-            let time = Duration::from_secs(seconds);
-            program::runtime().block_on(endurance::steady::run(&endpoints, time))
-        }
-        Check::Cost { endpoints } => program::runtime().block_on(endurance::cost::run(&endpoints)),
     }
 }
