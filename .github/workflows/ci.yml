@@ -52,6 +52,15 @@ jobs:
       - uses: ./.github/actions/setup
       - run: .ci/runner/as-root .ci/run arm64
 
+  comparisons:
+    name: the comparisons with etcd, scaled down
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/runner/as-root .ci/run comparisons
+
   old-etcd:
     name: older releases of etcd
     runs-on: ubuntu-24.04

@@ -6,7 +6,7 @@ const SIGNIFICANT_DIGITS: u8 = 2;
 
 /// Its values are nanoseconds.
 #[derive(Clone)]
-pub(crate) struct Histogram(hdrhistogram::Histogram<u64>);
+pub struct Histogram(hdrhistogram::Histogram<u64>);
 
 impl Default for Histogram {
     fn default() -> Self {
@@ -16,16 +16,16 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    pub(crate) fn record(&mut self, latency: Duration) {
+    pub fn record(&mut self, latency: Duration) {
         self.0.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.0.len()
     }
 
     /// The latency at a quantile, in microseconds. `quantile` is from 0 to 1.
-    pub(crate) fn quantile_micros(&self, quantile: f64) -> f64 {
+    pub fn quantile_micros(&self, quantile: f64) -> f64 {
         self.0.value_at_quantile(quantile) as f64 / 1e3
     }
 }

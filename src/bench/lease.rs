@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
-use crate::error::BenchError;
+use crate::error::LoadError;
 use crate::histogram::Histogram;
 use crate::options::Options;
 use crate::process;
@@ -84,7 +84,7 @@ pub(crate) async fn keep_alive(
     Ok(())
 }
 
-pub(crate) struct ExpiryReport {
+pub struct ExpiryReport {
     /// Time from the moment when the first lease was due until the last key was gone.
     pub took: Duration,
     pub server_cpu: Duration,
@@ -93,10 +93,7 @@ pub(crate) struct ExpiryReport {
 }
 
 /// Measures the expiry of `count` leases that expire together. Each has one key.
-pub(crate) async fn measure_expiry(
-    options: &Options,
-    count: u64,
-) -> Result<ExpiryReport, BenchError> {
+pub async fn measure_expiry(options: &Options, count: u64) -> Result<ExpiryReport, LoadError> {
     let shared = RunState::new(options);
     let mut wire = shared.connect(0).await?;
 
@@ -117,7 +114,7 @@ pub(crate) async fn measure_expiry(
     pipeline(&mut wire, puts).await?;
 
     if Instant::now() > due {
-        return Err(BenchError::SlowGrants { count, ttl: options.ttl });
+        return Err(LoadError::SlowGrants { count, ttl: options.ttl });
     }
     tokio::time::sleep_until(due.into()).await;
 

@@ -4,7 +4,7 @@
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
-use crate::error::BenchError;
+use crate::error::LoadError;
 use crate::options::Options;
 use crate::requests::{PUT, RANGE, encode_put};
 use crate::shared::RunState;
@@ -24,13 +24,13 @@ const OWN_RANGES: [(&[u8], &[u8]); 4] = [
 
 /// Whether a command leaves the store as it is.
 pub(crate) fn is_read_only(command: &str) -> bool {
-    matches!(command, "range" | "list" | "stream" | "read-all" | "snapshot")
+    matches!(command, "range" | "list" | "stream")
 }
 
 /// Returns a key that is not from a benchmark, with its endpoint. Marks empty stores.
 pub(crate) async fn find_foreign_key(
     options: &Options,
-) -> Result<Option<(String, Vec<u8>)>, BenchError> {
+) -> Result<Option<(String, Vec<u8>)>, LoadError> {
     let shared = RunState::new(options);
     for (index, endpoint) in options.endpoints.iter().enumerate() {
         let mut wire = shared.connect(index).await?;
@@ -42,7 +42,7 @@ pub(crate) async fn find_foreign_key(
     Ok(None)
 }
 
-async fn find_at(wire: &mut GrpcConnection) -> Result<Option<Vec<u8>>, BenchError> {
+async fn find_at(wire: &mut GrpcConnection) -> Result<Option<Vec<u8>>, LoadError> {
     if first_key(wire, MARKER, b"").await?.is_none() {
         let key = first_key(wire, b"\0", b"\0").await?;
         if key.is_none() {
@@ -70,7 +70,7 @@ async fn first_key(
     wire: &mut GrpcConnection,
     from: &[u8],
     to: &[u8],
-) -> Result<Option<Vec<u8>>, BenchError> {
+) -> Result<Option<Vec<u8>>, LoadError> {
     let request = pb::RangeRequest {
         key: from.to_vec().into(),
         range_end: to.to_vec().into(),

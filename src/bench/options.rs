@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_ctl::tls::Tls;
+use norn_client::ClientTlsConnector as Tls;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum WorkloadKind {
+pub enum WorkloadKind {
     /// Puts of random keys.
     Put,
     /// Puts of a single key.
@@ -29,7 +29,7 @@ pub(crate) enum WorkloadKind {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Options {
+pub struct Options {
     pub kind: WorkloadKind,
     pub endpoints: Vec<String>,
     pub tls: Option<Arc<Tls>>,

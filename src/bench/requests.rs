@@ -5,20 +5,20 @@ use norn_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnio
 use norn_proto::etcdserverpb::request_op::Request;
 use prost::Message as _;
 
-pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
-pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
-pub(crate) const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
-pub(crate) const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
-pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
-pub(crate) const COMPACT: &str = "/etcdserverpb.KV/Compact";
+pub const PUT: &str = "/etcdserverpb.KV/Put";
+pub const RANGE: &str = "/etcdserverpb.KV/Range";
+pub const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
+pub const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
+pub const TXN: &str = "/etcdserverpb.KV/Txn";
+pub const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
-pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
-pub(crate) const MEMBER_ADD: &str = "/etcdserverpb.Cluster/MemberAdd";
-pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
-pub(crate) const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
-pub(crate) const SCRUB: &str = "/nornpb.Maintenance/Scrub";
-pub(crate) const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
+pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub const MEMBER_ADD: &str = "/etcdserverpb.Cluster/MemberAdd";
+pub const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
+pub const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
+pub const SCRUB: &str = "/nornpb.Maintenance/Scrub";
+pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 
 /// The key with this number: `k` and the zero-padded number, so that keys sort numerically.
 pub(crate) fn key(index: u64, bytes: usize) -> Vec<u8> {
@@ -32,7 +32,7 @@ pub(crate) fn append_bytes_field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-pub(crate) fn encode_put(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+pub fn encode_put(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     out.clear();
     append_bytes_field(out, 1, key);
     append_bytes_field(out, 2, value);
@@ -43,7 +43,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, message: &impl prost::Message) {
     message.encode(out).expect("a Vec grows");
 }
 
-pub(crate) fn op_put(key: &[u8], value: &[u8]) -> pb::RequestOp {
+pub fn op_put(key: &[u8], value: &[u8]) -> pb::RequestOp {
     let put = pb::PutRequest {
         key: key.to_vec().into(),
         value: value.to_vec().into(),
@@ -57,7 +57,7 @@ fn op_get(key: &[u8]) -> pb::RequestOp {
     pb::RequestOp { request: Some(Request::RequestRange(range)) }
 }
 
-pub(crate) fn compare_mod(key: &[u8], result: CompareResult, revision: i64) -> pb::Compare {
+pub fn compare_mod(key: &[u8], result: CompareResult, revision: i64) -> pb::Compare {
     pb::Compare {
         result: result as i32,
         target: CompareTarget::Mod as i32,
@@ -77,7 +77,7 @@ pub(crate) fn conditional_txn(key: &str, revision: i64, op: pb::RequestOp) -> pb
     }
 }
 
-pub(crate) fn encode_watch_create(create: pb::WatchCreateRequest) -> Vec<u8> {
+pub fn encode_watch_create(create: pb::WatchCreateRequest) -> Vec<u8> {
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     pb::WatchRequest { request_union }.encode_to_vec()
 }

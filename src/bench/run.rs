@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
-use crate::error::BenchError;
+use crate::error::LoadError;
 use crate::histogram::Histogram;
 use crate::kube::{self, closed_loop, nodes};
 use crate::options::{Options, WorkloadKind};
@@ -22,7 +21,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two measurements of the servers' memory.
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(crate) struct Report {
+pub struct Report {
     pub latency: Histogram,
     /// Number of operations: calls, or events of a watch.
     pub operations: u64,
@@ -45,22 +44,22 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    pub(crate) fn per_second(&self) -> f64 {
+    pub fn per_second(&self) -> f64 {
         self.operations as f64 / self.elapsed.as_secs_f64()
     }
 
     /// CPU time of the servers per operation, in microseconds.
-    pub(crate) fn server_cpu_us_per_op(&self) -> f64 {
+    pub fn server_cpu_us_per_op(&self) -> f64 {
         self.per_operation(self.server_cpu.as_secs_f64() * 1e6)
     }
 
     /// CPU time of the busiest thread per operation, in microseconds. It limits the rate of a
     /// machine with many cores.
-    pub(crate) fn busiest_thread_us_per_op(&self) -> f64 {
+    pub fn busiest_thread_us_per_op(&self) -> f64 {
         self.per_operation(self.busiest_cpu.as_secs_f64() * 1e6)
     }
 
-    pub(crate) fn own_cpu_us_per_op(&self) -> f64 {
+    pub fn own_cpu_us_per_op(&self) -> f64 {
         self.per_operation(self.own_cpu.as_secs_f64() * 1e6)
     }
 
@@ -75,30 +74,12 @@ impl Report {
 }
 
 /// Runs a future to completion on its own runtime.
-pub(crate) fn block_on<T>(
-    work: impl Future<Output = Result<T, BenchError>>,
-) -> Result<T, BenchError> {
+pub fn block_on<T, E: From<io::Error>>(work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     LocalSet::new().block_on(&runtime?, work)
 }
 
-/// Runs a load, and concurrently a function on another thread. The flag is set when the load has
-/// finished.
-pub(crate) fn run_with_background<T: Send>(
-    load: &Options,
-    background: impl FnOnce(&AtomicBool) -> Result<T, BenchError> + Send,
-) -> Result<(Report, T), BenchError> {
-    let is_done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let thread = scope.spawn(|| background(&is_done));
-        let report = block_on(run_workload(load));
-        is_done.store(true, Ordering::Relaxed);
-        let result = thread.join().map_err(|_| BenchError::ThreadPanicked)?;
-        Ok((report?, result?))
-    })
-}
-
-pub(crate) async fn run_workload(options: &Options) -> Result<Report, BenchError> {
+pub async fn run_workload(options: &Options) -> Result<Report, LoadError> {
     let shared = Rc::new(RunState::new(options));
     let (mut tasks, compactor) = start_load(options, &shared).await?;
     let pids = &options.pids;
@@ -145,8 +126,8 @@ pub(crate) async fn run_workload(options: &Options) -> Result<Report, BenchError
 
     for task in tasks {
         match tokio::time::timeout(DRAIN_TIMEOUT, task).await {
-            Ok(Ok(Err(error))) => return Err(BenchError::Connection(error)),
-            Ok(Err(error)) => return Err(BenchError::Task(error)),
+            Ok(Ok(Err(error))) => return Err(LoadError::Connection(error)),
+            Ok(Err(error)) => return Err(LoadError::Task(error)),
             _ => {}
         }
     }
@@ -160,7 +141,7 @@ type LoadTask = JoinHandle<io::Result<()>>;
 async fn start_load(
     options: &Options,
     shared: &Rc<RunState>,
-) -> Result<(Vec<LoadTask>, Option<LoadTask>), BenchError> {
+) -> Result<(Vec<LoadTask>, Option<LoadTask>), LoadError> {
     let mut tasks = Vec::new();
     let mut compactor = None;
     let spawn_compactor =

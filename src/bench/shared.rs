@@ -10,26 +10,26 @@ use crate::requests::key;
 use crate::status::CallFailure;
 use crate::wire::GrpcConnection;
 
-pub(crate) struct RunState {
-    pub options: Options,
+pub struct RunState {
+    pub(crate) options: Options,
     pub value: Vec<u8>,
     random: Cell<u64>,
-    pub measuring: Cell<bool>,
-    pub stop: Cell<bool>,
-    pub latency: RefCell<Histogram>,
-    pub operations: Cell<u64>,
+    pub(crate) measuring: Cell<bool>,
+    pub(crate) stop: Cell<bool>,
+    pub(crate) latency: RefCell<Histogram>,
+    pub(crate) operations: Cell<u64>,
     /// Events of watches that do not count as operations.
-    pub events: Cell<u64>,
+    pub(crate) events: Cell<u64>,
     /// Number of calls in flight.
-    pub in_flight: Cell<u64>,
-    pub errors: RefCell<BTreeMap<String, u64>>,
+    pub(crate) in_flight: Cell<u64>,
+    pub(crate) errors: RefCell<BTreeMap<String, u64>>,
     /// How many of the errors had the code `Unimplemented`.
-    pub unimplemented: Cell<u64>,
-    pub leases: RefCell<Vec<i64>>,
+    pub(crate) unimplemented: Cell<u64>,
+    pub(crate) leases: RefCell<Vec<i64>>,
 }
 
 impl RunState {
-    pub(crate) fn new(options: &Options) -> RunState {
+    pub fn new(options: &Options) -> RunState {
         let mut shared = RunState {
             value: Vec::new(),
             random: Cell::new(options.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
@@ -94,7 +94,7 @@ impl RunState {
     }
 
     /// Connects to the endpoint with this index. Connections are spread over all endpoints.
-    pub(crate) async fn connect(&self, index: usize) -> std::io::Result<GrpcConnection> {
+    pub async fn connect(&self, index: usize) -> std::io::Result<GrpcConnection> {
         let endpoints = &self.options.endpoints;
         GrpcConnection::connect(&endpoints[index % endpoints.len()], self.options.tls.as_ref())
             .await

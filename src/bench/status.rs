@@ -7,7 +7,7 @@ use norn_client::Code;
 /// An error for the error table: the name of the code, and the start of the message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct CallFailure {
+pub struct CallFailure {
     pub message: String,
     /// `None` if the server sent no gRPC status.
     pub code: Option<Code>,
@@ -19,7 +19,7 @@ impl CallFailure {
     }
 
     /// Whether the request named a revision that is already compacted.
-    pub(crate) fn is_compacted(&self) -> bool {
+    pub fn is_compacted(&self) -> bool {
         self.message.ends_with("mvcc: required revision has been compacted")
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use norn_proto::etcdserverpb as pb;
 use pb::compare::CompareResult;
 
-use crate::error::BenchError;
+use crate::error::LoadError;
 use crate::options::WorkloadKind;
 use crate::requests::{
     GRANT, PUT, RANGE, RANGE_STREAM, TXN, append_bytes_field, compare_mod, encode, encode_put,
@@ -142,7 +142,7 @@ impl Connection<'_> {
 
 /// Makes a call and waits for it to finish. Returns the last response message if the connection
 /// keeps messages.
-pub(crate) async fn call(
+pub async fn call(
     wire: &mut GrpcConnection,
     path: &'static str,
     message: &[u8],
@@ -173,7 +173,7 @@ const IN_FLIGHT: usize = 16;
 pub(crate) async fn pipeline(
     wire: &mut GrpcConnection,
     calls: impl Iterator<Item = (&'static str, Vec<u8>)>,
-) -> Result<(), BenchError> {
+) -> Result<(), LoadError> {
     let mut calls = calls.peekable();
     let mut in_flight = 0;
     let mut events = Vec::new();

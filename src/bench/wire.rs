@@ -7,7 +7,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_ctl::tls::{self, Socket, Tls};
+use norn_client::ClientTlsConnector as Tls;
+use norn_client::runtime::AsyncStream as Socket;
+use norn_go::urls::server_name;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::status::{CallFailure, StatusDecoder};
@@ -22,15 +24,15 @@ const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const ACK: u8 = 1;
-pub(crate) const WINDOW_MAX: u32 = (1 << 31) - 1;
-pub(crate) const DEFAULT_WINDOW: u32 = 65_535;
+pub const WINDOW_MAX: u32 = (1 << 31) - 1;
+pub const DEFAULT_WINDOW: u32 = 65_535;
 /// Bytes received after which a window update is sent.
 const WINDOW_UPDATE_THRESHOLD: u32 = 1 << 28;
 const FRAME_BYTES_MAX: usize = 16_384;
 const READ_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
-pub(crate) enum StreamEvent {
+pub enum StreamEvent {
     /// Complete messages that arrived on a stream. `count` is 0 if only part of one arrived. `last`
     /// holds the last of them if the connection keeps messages.
     Messages { stream: u32, count: u32, last: Vec<u8> },
@@ -38,7 +40,7 @@ pub(crate) enum StreamEvent {
     End { stream: u32, outcome: Result<(), CallFailure> },
 }
 
-pub(crate) struct GrpcConnection {
+pub struct GrpcConnection {
     socket: Box<dyn Socket>,
     statuses: StatusDecoder,
     /// Whether messages are returned, and not only counted.
@@ -127,9 +129,18 @@ fn write_hpack_literal(out: &mut Vec<u8>, text: &str) {
     out.extend_from_slice(text.as_bytes());
 }
 
+/// Connects to a host and port. With `tls`, it also performs the TLS handshake for HTTP/2.
+pub async fn open_socket(address: &str, tls: Option<&Tls>) -> io::Result<Box<dyn Socket>> {
+    let socket = norn_net::dial::connect(address).await?;
+    socket.set_nodelay(true)?;
+
+    let Some(tls) = tls else { return Ok(Box::new(socket)) };
+    Ok(Box::new(tls.connect(&server_name(address), socket, &["h2"]).await?))
+}
+
 impl GrpcConnection {
     /// Connects to an endpoint, with TLS if its scheme is `https`.
-    pub(crate) async fn connect(endpoint: &str, tls: Option<&Arc<Tls>>) -> io::Result<Self> {
+    pub async fn connect(endpoint: &str, tls: Option<&Arc<Tls>>) -> io::Result<Self> {
         let (scheme, address) = endpoint.split_once("://").unwrap_or(("http", endpoint));
         let authority = address.trim_end_matches('/').to_owned();
         let tls = match (scheme, tls) {
@@ -137,12 +148,12 @@ impl GrpcConnection {
             ("https", Some(tls)) => Some(&**tls),
             _ => None,
         };
-        Ok(Self::over(tls::connect(&authority, tls).await?, &authority, WINDOW_MAX))
+        Ok(Self::over(open_socket(&authority, tls).await?, &authority, WINDOW_MAX))
     }
 
     /// Starts HTTP/2 on a socket. `window` is the receive window of the connection and of each
     /// stream. A small one is never extended.
-    pub(crate) fn over(socket: Box<dyn Socket>, authority: &str, window: u32) -> Self {
+    pub fn over(socket: Box<dyn Socket>, authority: &str, window: u32) -> Self {
         let mut output = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
         // The two settings disable server push, and set the initial window of a stream.
         write_frame_header(&mut output, 12, SETTINGS, 0, 0);
@@ -171,22 +182,22 @@ impl GrpcConnection {
     }
 
     /// Frees the buffers, and keeps the connection open.
-    pub(crate) fn into_socket(self) -> Box<dyn Socket> {
+    pub fn into_socket(self) -> Box<dyn Socket> {
         self.socket
     }
 
     /// Number of bytes received in messages and their prefixes.
-    pub(crate) fn received_bytes(&self) -> u64 {
+    pub fn received_bytes(&self) -> u64 {
         self.received_sum
     }
 
     /// Whether `bytes` of messages may be sent now.
-    pub(crate) fn has_window(&self, bytes: usize) -> bool {
+    pub fn has_window(&self, bytes: usize) -> bool {
         self.send_window >= bytes as i64
     }
 
     /// Opens a stream and sends its first message. `last` means that no other will follow.
-    pub(crate) fn open_stream(&mut self, path: &'static str, message: &[u8], last: bool) -> u32 {
+    pub fn open_stream(&mut self, path: &'static str, message: &[u8], last: bool) -> u32 {
         let stream = self.next_stream;
         self.next_stream += 2;
 
@@ -231,7 +242,7 @@ impl GrpcConnection {
     }
 
     /// Sends another message on an open stream.
-    pub(crate) fn send(&mut self, stream: u32, message: &[u8], last: bool) {
+    pub fn send(&mut self, stream: u32, message: &[u8], last: bool) {
         let length = u32::try_from(message.len()).expect("a message is small");
         let mut length_prefix = [0; 5];
         length_prefix[1..].copy_from_slice(&length.to_be_bytes());
@@ -267,7 +278,7 @@ impl GrpcConnection {
 
     /// Sends what is queued, waits for data from the server, and appends the resulting events. Only
     /// cancel-safe while nothing is queued.
-    pub(crate) async fn exchange(&mut self, events: &mut Vec<StreamEvent>) -> io::Result<()> {
+    pub async fn exchange(&mut self, events: &mut Vec<StreamEvent>) -> io::Result<()> {
         self.flush().await?;
         if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
             self.input.reserve(READ_BYTES);
@@ -295,7 +306,7 @@ impl GrpcConnection {
     }
 
     /// Like [`exchange`](Self::exchange), but returns without events after `timeout`.
-    pub(crate) async fn exchange_within(
+    pub async fn exchange_within(
         &mut self,
         timeout: Duration,
         events: &mut Vec<StreamEvent>,

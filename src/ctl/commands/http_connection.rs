@@ -3,13 +3,13 @@
 
 use std::io;
 
+use norn_client::runtime::AsyncStream as Socket;
 use norn_go::urls;
 use norn_net::trust::Certificate;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 use crate::connect::Config;
-use crate::tls::{Socket, server_name};
 
 /// The pages have a few lines. The limit is for an endpoint that is some other server.
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;
@@ -43,7 +43,7 @@ impl Connection {
         }
 
         let tls = config.tls.connector().map_err(io::Error::other)?;
-        let stream = tls.connect(&server_name(&address), socket, &["http/1.1"]).await?;
+        let stream = tls.connect(&urls::server_name(&address), socket, &["http/1.1"]).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let chain = chain.iter().filter_map(|der| Certificate::parse(der).ok());
         let certificate_expiry = chain.map(|certificate| certificate.not_after()).min();

@@ -53,6 +53,12 @@ pub fn without_zone(address: &str) -> String {
     }
 }
 
+/// The name that the certificate at `host:port` must have.
+pub fn server_name(address: &str) -> String {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    without_zone(host.trim_matches(['[', ']']))
+}
+
 /// Percent-decodes a path. Returns `None` if a `%` is not followed by two hexadecimal digits.
 pub fn percent_decode(path: &str) -> Option<String> {
     let mut out = Vec::with_capacity(path.len());

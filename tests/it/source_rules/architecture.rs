@@ -31,6 +31,7 @@ const SOURCES: &[CrateSource] = &[
     CrateSource { root: "src/support/command", excluded: &[], state: "" },
     CrateSource { root: "src/ctl", excluded: &["tests"], state: "" },
     CrateSource { root: "src/bench", excluded: &[], state: "" },
+    CrateSource { root: "tests/bench", excluded: &["tests"], state: "" },
     CrateSource { root: "src/utl", excluded: &["tests"], state: "" },
     CrateSource { root: "src/backup/archive", excluded: &["tests"], state: "" },
     CrateSource { root: "src/backup", excluded: &["archive", "tests"], state: "" },
