@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use norn_tests::command::{nornbench_path, run};
 use norn_tests::{Server, ServerSetup};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -14,8 +14,7 @@ fn nornbench(server: &Server, args: &[&str]) -> Command {
     let (name, own) = args.split_first().expect("a workload");
     command.args([name, "--endpoints", &server.client_url()]);
     command.args(["--pid", &server.pid().to_string()]);
-    // The duration is long enough for a busy machine.
-    command.args(["--keys=500", "--duration=1s", "--warmup=100ms"]);
+    command.args(["--keys=500", "--clients=10", "--conns=2", "--duration=200ms", "--warmup=0s"]);
     command.args(own);
     command
 }
@@ -25,6 +24,19 @@ fn json_report(server: &Server, args: &[&str]) -> Value {
     let output = run(nornbench(server, args).arg("--json"), TIMEOUT);
     let report = serde_json::from_str(&output.stdout);
     report.unwrap_or_else(|e| panic!("{e}: {output:?}"))
+}
+
+/// The first report that `is_complete` accepts. On a busy machine, a short run can end before its
+/// first response, so the runs get longer.
+fn complete_report(server: &Server, args: &[&str], is_complete: impl Fn(&Value) -> bool) -> Value {
+    let mut report = Value::Null;
+    for duration in ["--duration=200ms", "--duration=2s", "--duration=20s"] {
+        report = json_report(server, &[args, &[duration]].concat());
+        if is_complete(&report) {
+            return report;
+        }
+    }
+    panic!("{args:?}: {report}");
 }
 
 #[test]
@@ -46,14 +58,18 @@ fn every_workload_runs_without_errors() {
         &["kube"],
         &["grant"],
         &["keepalive"],
-        &["watch", "--watchers=50", "--conns=2"],
-        &["watch", "--watchers=50", "--conns=2", "--watched-keys=10"],
+        &["watch", "--watchers=50"],
+        &["watch", "--watchers=50", "--watched-keys=10"],
     ];
     for args in workloads {
-        let report = json_report(&server, args);
-        assert!(report["operations"].as_u64() > Some(0), "{args:?}: {report}");
-        assert_eq!(report["errors"], serde_json::json!({}), "{args:?}: {report}");
-        assert_eq!(report["events"].as_u64() > Some(0), args[0] == "kube", "{args:?}: {report}");
+        let has_watches = args[0] == "kube";
+        let has_events = |report: &Value| report["events"].as_u64() > Some(0);
+        let report = complete_report(&server, args, |report| {
+            report["operations"].as_u64() > Some(0) && (has_events(report) || !has_watches)
+        });
+
+        assert_eq!(report["errors"], json!({}), "{args:?}: {report}");
+        assert_eq!(has_events(&report), has_watches, "{args:?}: {report}");
     }
 }
 
@@ -68,7 +84,7 @@ fn expiry_prints_a_summary() {
 #[test]
 fn errors_are_counted_by_code_and_message() {
     let server = Server::start_with(ServerSetup::single_member().flag("--max-request-bytes=100"));
-    let report = json_report(&server, &["put"]);
+    let report = complete_report(&server, &["put"], |report| report["errors"] != json!({}));
     let errors = report["errors"].as_object().expect("errors by name");
     let names: Vec<&String> = errors.keys().collect();
     assert_eq!(names, ["InvalidArgument: etcdserver: request is too large"]);
@@ -78,7 +94,7 @@ fn errors_are_counted_by_code_and_message() {
 #[test]
 fn rate_flag_limits_throughput() {
     let server = Server::start();
-    let report = json_report(&server, &["range", "--rate=200", "--duration=3s"]);
+    let report = json_report(&server, &["range", "--rate=200", "--clients=100", "--duration=3s"]);
     let rate = report["per_second"].as_f64().expect("a number");
     assert!((100.0..=250.0).contains(&rate), "{report}");
 }
@@ -98,12 +114,13 @@ async fn store_with_other_keys_is_left_alone() {
             );
         }
         assert_eq!(crate::revision(&client.range(all()).await.unwrap().header), revision);
-        run(&mut nornbench(&server, &["range"]), TIMEOUT).ok();
         client.delete(del(key)).await.unwrap();
     }
     json_report(&server, &["put"]);
     client.put(put("/registry/pods/default/a", "v")).await.unwrap();
-    assert!(!run(&mut nornbench(&server, &["put"]), TIMEOUT).status.success());
+    let refused = run(&mut nornbench(&server, &["put"]), TIMEOUT);
+    assert!(refused.stderr.contains("--disposable"), "{refused:?}");
+    json_report(&server, &["range"]);
     json_report(&server, &["kube", "--disposable"]);
     json_report(&server, &["kube", "--nodes=20", "--disposable"]);
     assert_eq!(client.range(prefix("/registry/")).await.unwrap().count, 1);
