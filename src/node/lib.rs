@@ -183,3 +183,6 @@ pub use versions::{
 pub use watch::limits::{RESPONSES_IN_FLIGHT_MAX, WatchLimits};
 pub use watch::part::{WatchAssembler, WatchOutput, WatchPart};
 pub use watch::watchers::Watchers;
+
+/// Whether this build of the node runs its debug assertions.
+pub const HAS_DEBUG_ASSERTIONS: bool = cfg!(debug_assertions);

@@ -33,7 +33,7 @@ pub fn execute_line(words: impl IntoIterator<Item = String>) -> RunStatus {
     };
 
     // Half of the checks in a run are the debug assertions of the server's own code.
-    if !cfg!(debug_assertions) {
+    if !norn_node::HAS_DEBUG_ASSERTIONS {
         eprintln!(
             "built without debug assertions, so fewer bugs are found: use `cargo sim` in a checkout, or `cargo install --profile sim`"
         );
