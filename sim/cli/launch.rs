@@ -17,6 +17,8 @@ use crate::event_log::verdict::describe_failure;
 use crate::run_plan::case::Case;
 
 const CLUSTER: &str = "norn-sim-cluster";
+/// Names a program of the cluster tier that is already built, as in CI.
+const CLUSTER_VARIABLE: &str = "NORN_SIM_CLUSTER";
 const CORE: &str = "norn-sim";
 /// Directory of this package in the checkout that it was built from.
 const SIM_DIR: &str = env!("CARGO_MANIFEST_DIR");
@@ -68,6 +70,10 @@ impl Launcher {
     /// # Errors
     /// Cargo failed or could not be started.
     pub(crate) fn build(with_mutants: bool) -> Result<Launcher, String> {
+        if !with_mutants && let Some(program) = std::env::var_os(CLUSTER_VARIABLE) {
+            return Ok(Launcher { subcommand: None, program: program.into() });
+        }
+
         let (sim, dir) = match with_mutants {
             true => (mutated_sim()?, "madsim-planted"),
             false => (SIM_DIR.into(), "madsim"),

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_files::{DataDirPaths, LayeredDisk, LayeredReader};
+use norn_files::{DataDirPaths, LayeredDisk};
 use norn_harness::disk::SimDisk;
 use norn_harness::failure::Failure;
 use norn_node::{

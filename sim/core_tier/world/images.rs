@@ -4,7 +4,6 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use norn_harness::disk::SimDisk;
 use norn_harness::failure::Failure;
 use norn_node::{Host, Node};
 

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use norn_harness::disk::SimDisk;
 use norn_harness::failure::CheckResult;
 use norn_node::Node;
 use norn_raft::{ConfChangeKind, Entry, EntryKind, Index, codec};

@@ -15,7 +15,7 @@ use norn_storage::{Disk as _, DiskRead, DiskReader, FileName};
 
 use super::MemberError;
 use crate::data_dir::placeholder::is_placeholder;
-use norn_files::{DataDirPaths, LayeredDisk, LayeredReader};
+use norn_files::{DataDirPaths, LayeredDisk};
 
 /// If the node's next deadline is further away than this, it is considered idle.
 const IDLE_THRESHOLD_MS: u64 = 60_000;

@@ -5,7 +5,6 @@ use std::ops::{ControlFlow, RangeInclusive};
 use norn_harness::difference::{Rows, differing_rows};
 use norn_mvcc::{KeyMeta, KeyRange};
 use norn_node::Node;
-use norn_storage::MemDisk;
 
 use super::FaultyCluster;
 
