@@ -512,7 +512,9 @@ mod tests {
 
     #[test]
     fn every_bug_of_the_manual_has_a_regression_case() {
-        let page = include_str!("../../docs/internals/simulator/bugs.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/simulator/bugs.md");
+        let page = std::fs::read_to_string(path).unwrap();
+
         let commands = page.split("`cargo sim bugs --plant ").skip(1);
         let names: Vec<&str> = commands.filter_map(|rest| rest.split('`').next()).collect();
         assert_eq!(names.len(), 10, "{names:?}");

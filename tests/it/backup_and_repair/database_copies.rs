@@ -111,7 +111,7 @@ fn etcdutl_restores_the_snapshot_that_the_manuals_command_extracts() {
     let mut server = Server::start();
     stop_and_copy(&mut server, "COPY");
     let command = "tail -n +10 COPY > snapshot.db";
-    assert!(include_str!("../../../docs/reference/file-formats.md").contains(command));
+    assert!(norn_tests::page::read("reference/file-formats.md").contains(command));
 
     run(Command::new("sh").args(["-c", command]).current_dir(server.dir()), TIMEOUT).ok();
 

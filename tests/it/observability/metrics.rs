@@ -332,7 +332,7 @@ async fn peer_dashboard_metrics_track_traffic_and_failures() {
 
 /// Whether the alert for a lost connection fires for this page.
 fn peer_alert_fires(page: &MetricsPage, remote: &str) -> bool {
-    let alerts = include_str!("../../../docs/monitoring/alerts.yml");
+    let alerts = norn_tests::page::read("monitoring/alerts.yml");
     let query = "expr: etcd_network_active_peers == 0 and on (job, instance, Local, Remote) etcd_network_known_peers > 0\n";
     assert!(alerts.contains(query), "this function no longer matches the alert's query");
     page.sum("etcd_network_active_peers", &[remote]) == 0.0

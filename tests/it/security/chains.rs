@@ -168,7 +168,7 @@ fn generated_chains_get_the_verdict_of_go() {
 
 #[test]
 fn manual_lists_the_known_differences() {
-    let manual = include_str!("../../../docs/reference/differences.md");
+    let manual = norn_tests::page::read("reference/differences.md");
 
     for KnownDifference { row, .. } in KNOWN_DIFFERENCES {
         assert!(manual.contains(row), "differences.md has no row that starts with {row:?}");
