@@ -123,8 +123,7 @@ fn slow_listings_fail_no_command_and_status_names_the_lifecycle_rule() {
         commands.map(|command| command.join().unwrap())
     });
 
-    // A snapshot has become due meanwhile, and must outlast the slow listing that it waits for.
-    is_slow.store(false, SeqCst);
+    // Listings have been slow for as long as the commands took, so the next snapshot has had some.
     write_until("snapshots_total", follower.metric("snapshots_total") + 1.0);
     assert_eq!(follower.metric("store_failures_total"), 0.0);
 
@@ -134,6 +133,7 @@ fn slow_listings_fail_no_command_and_status_names_the_lifecycle_rule() {
     assert!(json["warning"].as_str().unwrap().contains(&rule), "{json}");
     assert_eq!(follower.log().matches("Add this lifecycle rule").count(), 1);
 
+    is_slow.store(false, SeqCst);
     follower.stop();
     assert_eq!(backup.hash("--to=latest"), kv.hash(0));
 }
