@@ -1,7 +1,7 @@
 //! The usage that a request, a response or a connection adds to a measurement.
 //!
 //! A turn serves many requests together, so the CPU time of one cannot be measured. Costs are
-//! estimates, rounded from `nornbench compare`. They only need to rank clients correctly.
+//! estimates, rounded from `norn-measure compare`. They only need to rank clients correctly.
 
 use bytes::Bytes;
 use norn_node::Method;
