@@ -14,8 +14,8 @@ use crate::log::writes::BulkPart;
 use crate::marker::write_marker;
 
 impl Node {
-    /// A view of the disk without the records of the WAL that are not synced yet. Another thread can
-    /// read the WAL through it while the node runs.
+    /// A view of the disk without the records of the WAL that are not synced yet. Another thread
+    /// can read the WAL through it while the node runs.
     pub fn synced_wal(&self) -> DiskReader {
         let disk = self.state.backend.reader().clone();
         let dir = self.turn.config.wal_dir.clone();
