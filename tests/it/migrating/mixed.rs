@@ -111,12 +111,16 @@ async fn the_deepest_transaction_that_etcd_commits_is_applied_and_replayed() {
     let connection = Connection::open(&cluster.servers[0].client_address()).await.unwrap();
     let mut call = connection.open_call("/etcdserverpb.KV/Txn", &[]).await;
     call.send_data(frame_message(0, &nested_put(4_998)), true);
-    call.next().await.unwrap();
+
+    // etcd needs seconds of CPU time for it, so on a busy machine it commits after the timeout.
+    if let Err(status) = call.next().await {
+        assert_eq!(status.message, "etcdserver: request timed out");
+    }
 
     for _ in 0..2 {
         let client = cluster.servers[1].client();
-        let found = until_async("a read", TIMEOUT, async || client.range(get("deep")).await.ok());
-        assert_eq!(found.await.count, 1);
+        let find_key = async || client.range(get("deep")).await.ok()?.kvs.pop();
+        until_async("the transaction's key", TIMEOUT, find_key).await;
 
         cluster.servers[1].crash_and_restart();
     }
