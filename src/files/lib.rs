@@ -18,8 +18,6 @@ pub mod entries;
 #[doc(hidden)]
 pub mod lock;
 mod os;
-#[doc(hidden)]
-pub mod placeholder;
 
 /// Maximum number of cached file handles, so that reading a long log opens each file once. Far
 /// below the process's limit.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   member/.lock      locked by every program of Norn
-//!   member/snap/db    etcd's database, which etcd locks. Where Norn serves it is a placeholder, which etcd cannot open
+//!   member/snap/db    etcd's database, which etcd locks
 //!   member/wal/*.wal  etcd locks the segments that it may write to. A server of Norn locks the newest
 //! ```
 //!
@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 
 use norn_storage::FileName;
 
-use crate::placeholder::is_placeholder_file;
 use crate::{DataDirPaths, entries, os};
 
 /// Delay between attempts to take a lock, as in etcd. A successor process loses at most this much
@@ -120,7 +119,7 @@ impl DirectoryLock {
     pub fn for_tool(paths: &DataDirPaths, timeout: Duration) -> Result<DirectoryLock, LockError> {
         retry_until_timeout(timeout, || {
             let own = lock_if_exists(&paths.path(&FileName::new(LOCK_FILE)))?;
-            let database = lock_database(&paths.path(&FileName::new(DATABASE)))?;
+            let database = lock_if_exists(&paths.path(&FileName::new(DATABASE)))?;
             let etcd_locks = Mutex::new(EtcdFiles { database, segment: None });
             Ok(DirectoryLock { paths: paths.clone(), _own: own, member: None, etcd_locks })
         })
@@ -134,7 +133,7 @@ impl DirectoryLock {
         let mut etcd_locks = self.etcd_locks.lock().expect("no holder of this lock panics");
         let database = self.paths.path(&FileName::new(DATABASE));
         if etcd_locks.database.is_none() {
-            etcd_locks.database = lock_database(&database)?;
+            etcd_locks.database = lock_if_exists(&database)?;
         }
 
         let Some(newest) = newest_segment(&self.paths.path(&FileName::new(WAL_DIR))) else {
@@ -203,15 +202,6 @@ pub enum Presence {
     SegmentGone,
     /// The data directory was removed, renamed or unmounted.
     DirectoryGone,
-}
-
-/// Locks etcd's database. The placeholder stays unlocked: an etcd would wait for the lock instead
-/// of failing at once.
-fn lock_database(path: &Path) -> Result<Option<File>, LockError> {
-    if is_placeholder_file(path) {
-        return Ok(None);
-    }
-    lock_if_exists(path)
 }
 
 /// Takes a shared lock that keeps etcd from writing to a database while it is being read.

@@ -1,29 +1,19 @@
 //! What differs between Linux and macOS.
 
 #[cfg(target_os = "linux")]
-pub(crate) use linux::{awaited_access, preallocate, take_write_lease, try_lock_as_etcd};
+pub(crate) use linux::{preallocate, try_lock_as_etcd};
 #[cfg(not(target_os = "linux"))]
-pub(crate) use macos::{awaited_access, preallocate, take_write_lease, try_lock_as_etcd};
-
-/// The purpose for which another process waits to open a leased file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
-    Read,
-    Write,
-}
+pub(crate) use macos::{preallocate, try_lock_as_etcd};
 
 #[cfg(target_os = "linux")]
 mod linux {
     use std::fs::{File, TryLockError};
     use std::io;
-    use std::os::fd::AsRawFd as _;
 
     use nix::errno::Errno;
     use nix::fcntl::{FcntlArg, fcntl};
     use nix::libc;
     use rustix::fs::{FallocateFlags, fallocate};
-
-    use super::Access;
 
     /// Allocates the first `len` bytes of a file. It never becomes shorter.
     pub(crate) fn preallocate(file: &File, len: u64) -> io::Result<()> {
@@ -50,28 +40,6 @@ mod linux {
             };
         }
     }
-
-    /// Makes every other `open` of the file wait until `file` is closed.
-    #[allow(unsafe_code, reason = "neither nix nor rustix has file leases")]
-    pub(crate) fn take_write_lease(file: &File) -> io::Result<()> {
-        // SAFETY: The descriptor is open, and the command's argument is an integer.
-        let result = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETLEASE, libc::F_WRLCK) };
-        Errno::result(result)?;
-        Ok(())
-    }
-
-    /// While an `open` waits, the kernel reports the strongest lease that would let it go on.
-    #[allow(unsafe_code, reason = "neither nix nor rustix has file leases")]
-    pub(crate) fn awaited_access(file: &File) -> io::Result<Option<Access>> {
-        // SAFETY: The descriptor is open, and the command has no argument.
-        let result = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GETLEASE) };
-
-        Ok(match Errno::result(result)? {
-            libc::F_WRLCK => None,
-            libc::F_RDLCK => Some(Access::Read),
-            _ => Some(Access::Write),
-        })
-    }
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -81,8 +49,6 @@ mod macos {
 
     use rustix::fs::{FallocateFlags, fallocate};
     use rustix::io::Errno;
-
-    use super::Access;
 
     /// The system allocates only after the end of a file, and rustix then sets the length. That
     /// would cut a longer file off.
@@ -97,14 +63,5 @@ mod macos {
     /// etcd uses `flock` here.
     pub(crate) fn try_lock_as_etcd(file: &File) -> Result<(), TryLockError> {
         file.try_lock()
-    }
-
-    /// Only Linux has file leases.
-    pub(crate) fn take_write_lease(_: &File) -> io::Result<()> {
-        Err(Errno::NOTSUP.into())
-    }
-
-    pub(crate) fn awaited_access(_: &File) -> io::Result<Option<Access>> {
-        Ok(None)
     }
 }

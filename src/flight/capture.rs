@@ -8,16 +8,13 @@ use std::os::unix::fs::{DirBuilderExt, FileExt as _};
 use std::path::{Path, PathBuf};
 
 use norn_files::entries::{self, link_or_copy};
-use norn_files::placeholder::is_placeholder_file;
+use norn_storage::FileName;
 use norn_storage::revlog::TransferId;
-use norn_storage::{FileName, placeholder};
 
 /// The subdirectory of a part that holds the captured data directory.
 pub(crate) const STATE_DIR: &str = "state";
 /// The subdirectory of a part that holds the databases received from other members.
 const RECEIVED: &str = "received";
-/// The path of etcd's database, and of the placeholder.
-const DATABASE: &str = "member/snap/db";
 
 /// The location of a member's files.
 #[derive(Clone, Debug)]
@@ -43,7 +40,7 @@ impl MemberDirs {
 
         // WAL segments are recycled and overwritten, so they must be copied.
         capture_files(&self.wal(), &kept.join("wal"), copy_sparse)?;
-        capture_files(&self.data_dir.join("member/snap"), &kept.join("snap"), capture_snap_file)?;
+        capture_files(&self.data_dir.join("member/snap"), &kept.join("snap"), link_or_copy)?;
 
         self.capture_quarantine(&kept)?;
 
@@ -68,10 +65,7 @@ impl MemberDirs {
         for subdir in ["snap", "rev"] {
             let from = self.data_dir.join("member").join(subdir);
             capture_changing_files(&from, &kept.join(subdir), &mut |from, to| {
-                // This is the placeholder, and opening it would wait for the member's own lease.
-                if from.ends_with(DATABASE) {
-                    write_placeholder(to)?;
-                } else if !entries::try_link(from, to)? {
+                if !entries::try_link(from, to)? {
                     deferred.files.push((File::open(from)?, to.to_owned()));
                 }
                 Ok(())
@@ -96,17 +90,6 @@ impl MemberDirs {
         create_private_dir(&run_dir.join(RECEIVED))?;
         link_or_copy(&self.data_dir.join(file.as_str()), &received_path(run_dir, n)).map(drop)
     }
-}
-
-fn capture_snap_file(from: &Path, to: &Path) -> io::Result<()> {
-    let is_placeholder = from.ends_with(DATABASE) && is_placeholder_file(from);
-
-    if is_placeholder { write_placeholder(to) } else { link_or_copy(from, to) }
-}
-
-/// The node reads only the placeholder's text, so a recording needs no appended snapshot.
-fn write_placeholder(to: &Path) -> io::Result<()> {
-    entries::create_file(to)?.write_all_at(placeholder::TEXT.as_bytes(), 0)
 }
 
 fn capture_store(store: &Path, kept: &Path) -> io::Result<()> {

@@ -6,19 +6,23 @@
 //! ```
 
 mod dir_entries;
+mod etcd_guard;
 mod force_new_cluster;
 mod identity;
 mod log_on_disk;
 mod ownership;
 mod plan;
 mod refusal;
+mod removed;
 mod replay_check;
 mod store;
 mod survey;
 mod takeover;
 mod unused;
 
+pub use etcd_guard::{ETCD_GUARD_FILE, keep_etcd_out};
 pub use identity::salvage_terms;
+pub use removed::{mark_as_removed, quarantine_if_removed};
 
 use norn_knobs::sometimes;
 use norn_raft::{Config as RaftConfig, Index, NodeId, Snapshot, Term, codec};

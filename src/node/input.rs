@@ -162,9 +162,6 @@ pub enum NodeInput {
         began: Time,
         took_ms: u64,
     },
-    /// The server has disconnected its clients for good. They cannot renew their leases here, so
-    /// this member lets none expire.
-    ClientsDisconnected,
 }
 
 /// A member's request to join. Before the host passes it to the node, it must have dialled the

@@ -144,7 +144,10 @@ mod watch;
 #[doc(hidden)]
 pub use auth::insert_permission;
 pub use auth::{AuthCall, AuthRequest, Credentials};
-pub use boot::{Inspection, RepairSource, salvage_terms};
+pub use boot::{
+    ETCD_GUARD_FILE, Inspection, RepairSource, keep_etcd_out, mark_as_removed,
+    quarantine_if_removed, salvage_terms,
+};
 pub use calls::key_limits::PrefixUsage;
 pub use command::{Command, CommandError, CommandHeader, OPS};
 pub use config::layout::LINEAGE_FILE;

@@ -182,7 +182,6 @@ impl Node {
             NodeInput::DataLost { reason } => turn.fail_with_data_loss(&reason),
             NodeInput::FreeSpace { bytes } => self.on_free_space(bytes),
             NodeInput::Contradicted(is_contradicted) => self.set_contradicted(is_contradicted),
-            NodeInput::ClientsDisconnected => self.health.are_clients_disconnected = true,
             NodeInput::CopiesOnWrite => self.health.space.copies_on_write = true,
             NodeInput::FreeWalSpace { bytes } => self.tasks.reclaim.set_free_wal_space(bytes),
             NodeInput::TurnDuration { began, took_ms } => self.tasks.record_turn(began, took_ms),

@@ -226,7 +226,7 @@ fn check_not_cloned(
 
 /// Joins a cluster: asks the peers for its members, and finds this member among them. A peer that
 /// lags has an outdated list, so the first list that matches the flags counts.
-async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<Start, BootstrapError> {
+pub(crate) async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<Start, BootstrapError> {
     // A name that is not listed is reported even if no peer responds.
     own_urls(config)?;
 

@@ -154,6 +154,19 @@ async fn ask(core: &Core, url: &str, confirmation: &Confirmation) -> Answer {
     }
 }
 
+/// Whether one of these URLs leads to this process.
+pub(crate) async fn is_reached_at(core: &Core, urls: &[String]) -> bool {
+    let nonce = core.transport.dialer.nonces.issue();
+    let confirmation = Confirmation { member: core.transport.id(), nonce: nonce.text.clone() };
+
+    for url in urls {
+        if ask(core, url, &confirmation).await == Answer::Confirmed {
+            return true;
+        }
+    }
+    false
+}
+
 /// Whether the server at `url` belongs to a cluster that has this member.
 async fn lists_member(core: &Core, url: &str, member: u64) -> bool {
     #[derive(Deserialize)]

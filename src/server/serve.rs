@@ -1,7 +1,6 @@
 //! The server's lifecycle: startup, serving and graceful shutdown.
 
 mod data_dir;
-mod database_copies;
 pub(crate) mod error;
 mod flight;
 mod gate;
@@ -10,6 +9,7 @@ mod initial_auth;
 mod listeners;
 mod node_config;
 pub(crate) mod owner;
+mod rejoin;
 mod shutdown;
 mod start_log;
 mod startup;
@@ -20,7 +20,6 @@ mod waiting;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use self::database_copies::DatabaseCopies;
 use self::error::{RunError, ServeError};
 use self::listeners::Listeners;
 use self::owner::EmbedderLink;
@@ -55,8 +54,8 @@ enum RunOutcome {
     Exit(ProcessExit),
     /// The store is damaged, and the next start repairs it.
     Restart,
-    /// The start has become invalid: the member's first cluster can never have a leader, or its
-    /// data directory has changed. The next start decides anew.
+    /// The start has become invalid: the member's first cluster can never have a leader, it was
+    /// added again, or its data directory has changed. The next start decides anew.
     StartOver,
     Removed,
 }
@@ -254,26 +253,19 @@ async fn run_once(
     let (stop, stopped) = watch::channel(false);
     let client_listeners = listeners.serve_peers(core, config, stopped);
 
-    // A member without a quorum never gets ready, but it too must leave a snapshot when it stops.
-    let mut copies = DatabaseCopies::start(&member, owner);
-    if copies.is_some() {
-        trigger.catch_signals().map_err(ServeError::Runtime)?;
-    }
-
     // Clients are served only once the member has caught up.
     let clients = client_listeners.listeners.iter();
     let reached = runtime::select! {
         reached = member.wait_until_ready() => reached?,
         never = waiting::serve(clients, waiting) => match never {},
         signal = trigger.requested() => {
-            if let Some(copies) = copies {
-                copies.on_clients_disconnected();
-                copies.stop().await;
-            }
             core.close();
             return Ok(shutdown::outcome_for_signal(signal));
         }
     };
+    if owner.is_none() && rejoin::was_added_again(core, config).await {
+        return rejoin::start_over(core);
+    }
     if let Some(exit) = shutdown::outcome_for_phase(core, config, &reached, owner).await {
         return Ok(shutdown::close_after_failure(core, exit));
     }
@@ -282,17 +274,13 @@ async fn run_once(
     // server as soon as they see that line.
     trigger.catch_signals().map_err(ServeError::Runtime)?;
 
-    if let Some(copies) = &mut copies {
-        copies.on_caught_up().await;
-    }
-
     let addresses = client_listeners.serve();
     match owner {
         Some(owner) => owner.report_serving(addresses),
         None => systemd::notify_and_log(&log),
     }
 
-    shutdown::run_until_stopped(core, config, &stop, trigger, copies)
+    shutdown::run_until_stopped(core, config, &stop, trigger)
         .await
         .map_err(ServeError::RestartMarkers)
 }

@@ -40,7 +40,7 @@
 //! | [`revlog`] | revisions and small tables, instead of a bbolt backend | our own |
 //! | [`bbolt`] | import and export of etcd's `db` file | bbolt's, version 2 |
 //! | [`identity`] | which WAL a revision log belongs to | our own |
-//! | [`placeholder`] | the file that keeps etcd out of the directory | text |
+//! | [`placeholder`] | what earlier versions kept in place of etcd's `db` | text |
 //! | [`quarantine`] | damaged and replaced files | as they were |
 //! | [`scrub`] | checks of whole files | |
 //!

@@ -1,8 +1,8 @@
 //! Quarantine: files that are truncated or replaced are kept for the operator, within a bound.
 //!
 //! Entries of a quarantine directory are named `<number>-<original name>`, and the numbers ascend.
-//! A store that may have the last copy of some writes is named `contradicted-<number>-<name>`, and
-//! only the operator removes it.
+//! A store that may have the last copy of some writes is named `<reason>-<number>-<name>`, and only
+//! the operator removes it.
 //! Copies of WAL segments stay beside the WAL, which may be on another file system. They end in
 //! `.broken`, as in etcd.
 
@@ -76,15 +76,16 @@ pub fn move_into_as(
     rename(disk, file, to)
 }
 
-/// Like [`move_into`], under a name that no limit applies to.
-pub fn keep_contradicted(
+/// Like [`move_into`], for data that no limit applies to. It gets the `name` of the first free
+/// number, which must not begin with a digit.
+pub fn keep(
     disk: &mut dyn Disk,
     dir: &FileName,
     store: &FileName,
+    name: fn(u64) -> String,
 ) -> Result<FileName, DiskError> {
     let taken = disk.list(dir)?;
-    let mut names = (1..).map(|number: u64| format!("contradicted-{number}-{}", store.base()));
-    let name = names.find(|name| !taken.contains(name)).expect("a directory is finite");
+    let name = (1..).map(name).find(|name| !taken.contains(name)).expect("a directory is finite");
 
     disk.execute(&DiskOp::MakeDir { dir: dir.clone() })?;
     disk.execute(&DiskOp::SyncDir { dir: dir.parent() })?;
@@ -131,7 +132,7 @@ pub fn reserve_wal_copy(
 }
 
 /// Copies a file from `offset` on, durably. A copy that does not fit is removed again.
-pub(crate) fn copy(
+pub fn copy(
     disk: &mut dyn Disk,
     from: &FileName,
     offset: u64,
@@ -229,14 +230,14 @@ mod tests {
     }
 
     #[test]
-    fn contradicted_stores_outlast_every_limit() {
+    fn kept_stores_outlast_every_limit() {
         let mut disk = MemDisk::new();
         let dir = FileName::new("m/q");
         let rev = FileName::new("m/rev");
 
         let kept = [BYTES_MAX + 1, 1].map(|len| {
             create(&mut disk, &rev.join("segment"), len);
-            (keep_contradicted(&mut disk, &dir, &rev).unwrap(), len)
+            (keep(&mut disk, &dir, &rev, |number| format!("kept-{number}")).unwrap(), len)
         });
         for _ in 0..=ENTRIES_MAX {
             create(&mut disk, &rev.join("segment"), 1);

@@ -15,7 +15,7 @@ use crate::data_dir::defrag::{self, DefragError};
 use crate::data_dir::migrate::{self, Migration};
 use crate::data_dir::offline_member::{ETCD_DATABASE, EntryScope};
 use crate::data_dir::source::SourceDatabase;
-use crate::data_dir::{export, placeholder};
+use crate::data_dir::{export, placeholder, restore_marker};
 use crate::files::{FileError, ownership};
 use crate::log;
 use crate::salvage::{AuthLossPolicy, SalvageError, SalvagedData};
@@ -171,7 +171,7 @@ fn export(line: &CommandLine) -> CommandResult {
 
 fn snapshot_status(line: &CommandLine, format: OutputFormat) -> CommandResult {
     let path = one_argument(line, "snapshot status")?;
-    check_exists(path).map_err(command_error)?;
+    check_exists(&placeholder::resolve(path).map_err(command_error)?).map_err(command_error)?;
     let source = open_source(line, path)?;
     let database = Database::open_verified(&source.path).map_err(command_error)?;
     print!("{}", output::format_status(format, &status::status(&database).map_err(command_error)?));
@@ -196,6 +196,13 @@ fn hashkv(line: &CommandLine, format: OutputFormat) -> CommandResult {
 }
 
 fn snapshot_restore(line: &CommandLine) -> CommandResult {
+    let name = line.text("name");
+    let data_dir = match line.text("data-dir") {
+        "" => PathBuf::from(format!("{name}.etcd")),
+        dir => PathBuf::from(dir),
+    };
+    restore_marker::write(&data_dir).map_err(command_error)?;
+
     let from = one_argument(line, "snapshot restore")?;
     let bump_revision = line.uint("bump-revision")?;
     // etcdutl has this flag. Its value is validated, and has no effect.
@@ -205,12 +212,7 @@ fn snapshot_restore(line: &CommandLine) -> CommandResult {
         return bad_args("--mark-compacted required if --revision-bump > 0");
     }
 
-    let name = line.text("name");
     let cluster = go::urls::parse_cluster(line.text("initial-cluster")).map_err(command_error)?;
-    let data_dir = match line.text("data-dir") {
-        "" => PathBuf::from(format!("{name}.etcd")),
-        dir => PathBuf::from(dir),
-    };
     let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let paths = DataDirPaths { data_dir, wal_dir };
     let urls = line.list("initial-advertise-peer-urls");

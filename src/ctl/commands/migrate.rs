@@ -21,6 +21,11 @@ use crate::context::Context;
 use norn_client::EtcdError;
 use norn_client::method::{self, Idempotency};
 
+/// A job that is left as it is fails at its first run, which may be hours after the migration.
+const DATABASE_FILE_WARNING: &str = "Warning: a member that runs Norn has no file member/snap/db. \
+    Before you go on, change every job\nthat copies it to `snapshot save`, and every start script \
+    that tests for it to member/wal.";
+
 /// Interval between polls during a slow step.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -84,6 +89,7 @@ pub(crate) async fn migrate(context: &Context) -> CommandResult {
     let old = &replaced.member;
 
     print_plan(&before, old, name, &urls);
+    println!("{DATABASE_FILE_WARNING}\n");
     let rise = VersionRise::find(&before, replaced);
     if let Some(rise) = &rise {
         println!("{}\n", rise.warning(&old.name, name));

@@ -6,11 +6,12 @@ use norn_words::TEMPORARY_INFIX;
 
 use crate::config::Config;
 use crate::config::layout::{
-    EXPORT_PREFIX, IMPORTED_MARKER, LINEAGE_FILE, TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX,
+    EXPORT_PREFIX, IMPORTED_MARKER, LINEAGE_FILE, PEER_KEYS_FILE, TAKEN_OVER_DB_PREFIX,
+    UNUSED_DB_PREFIX,
 };
 
 /// Begins the names of the markers that the entry point of a container image keeps in `member`.
-const IMAGE_PREFIX: &str = "image-";
+pub(super) const IMAGE_PREFIX: &str = "image-";
 /// Maximum number of names in one log line. An operator needs examples, not the whole directory.
 const UNKNOWN_LISTED_MAX: usize = 20;
 
@@ -81,8 +82,10 @@ pub(super) fn find_member_file(
     let db = config.etcd_database_file();
     let mut found = Vec::new();
 
-    if disk.len(&identity)?.is_some() {
-        found.push(identity);
+    for file in [identity, config.peer_keys_file()] {
+        if disk.len(&file)?.is_some() {
+            found.push(file);
+        }
     }
     if is_directory(disk, &db)? {
         found.push(db);
@@ -119,8 +122,13 @@ pub(super) fn was_imported(disk: &dyn DiskRead, config: &Config) -> Result<bool,
 
 /// Whether a file in the snapshot directory is a temporary file of Norn or etcd.
 pub(super) fn is_temporary(name: &str) -> bool {
-    const OWN_PREFIXES: [&str; 4] =
-        [EXPORT_PREFIX, "tmp-received-", "partial-received-", placeholder::TEMPORARY_NAME];
+    const OWN_PREFIXES: [&str; 5] = [
+        EXPORT_PREFIX,
+        "tmp-received-",
+        "partial-received-",
+        placeholder::TEMPORARY_NAME,
+        placeholder::HEADER_COPY_NAME,
+    ];
 
     let is_etcds = name.strip_prefix("tmp").is_some_and(|rest| rest.parse::<u64>().is_ok());
     let is_of_tool = name.strip_prefix("db").is_some_and(|rest| rest.starts_with(TEMPORARY_INFIX));
@@ -168,7 +176,7 @@ pub(super) fn find_unknown(
             || name.starts_with(TAKEN_OVER_DB_PREFIX)
             || name.starts_with(UNUSED_DB_PREFIX);
         is_database
-            || name == placeholder::HEADER_COPY_NAME
+            || name.starts_with(PEER_KEYS_FILE)
             || ends(name, &[".snap", ".snap.db", ".broken"])
     })?;
 

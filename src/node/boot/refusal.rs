@@ -23,7 +23,7 @@ pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
         ),
         BootRefusal::Misplaced(file) if file.as_str().contains(norn_words::TEMPORARY_INFIX) => {
             format!(
-                "{file} is an unfinished restore. Repeat the nornutl command that was interrupted, which removes it. To start \
+                "{file} is an unfinished restore. Repeat the nornutl command that failed or was interrupted, which removes it. To start \
              without that data, move it out of the data directory"
             )
         }

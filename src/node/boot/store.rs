@@ -8,7 +8,7 @@ use norn_storage::identity::{self, Identity};
 use norn_storage::revlog::{InspectedLog, RevisionLog};
 use norn_storage::scrub::ScrubTarget;
 use norn_storage::snap_file::SnapName;
-use norn_storage::{Disk, DiskError, DiskOp, DiskReader, FileName, quarantine};
+use norn_storage::{Disk, DiskError, DiskOp, DiskReader, FileName, placeholder, quarantine};
 
 use super::dir_entries;
 use super::plan::{CandidateState, CandidateStates};
@@ -225,6 +225,7 @@ impl BootFiles<'_> {
                 retired = Some(self.retire_database(*index, store.applied_index())?);
             }
             CandidateState::Damaged(what) => self.quarantine(&config.etcd_database_file(), what)?,
+            CandidateState::Absent if !config.is_offline() => self.remove_placeholder()?,
             CandidateState::Absent | CandidateState::Unfinished | CandidateState::Foreign => {}
         }
         self.mark_import()?;
@@ -264,6 +265,24 @@ impl BootFiles<'_> {
             self.notes.push((text, vec![("files", files)]));
         }
         Ok(retired)
+    }
+
+    /// Removes what an earlier version has kept at the path of etcd's database, because a job that
+    /// copies it would succeed. An appended snapshot may be the only intact copy of the data.
+    fn remove_placeholder(&mut self) -> Result<(), BootError> {
+        let file = self.config.etcd_database_file();
+        let len = self.disk.len(&file)?;
+
+        if len > Some(placeholder::TEXT.len() as u64) {
+            self.quarantine_unneeded(
+                &file,
+                "it has the snapshot that version 0.6.0 wrote at a stop",
+            )?;
+        } else if len.is_some() || dir_entries::is_directory(self.disk, &file)? {
+            let dir = file.parent();
+            execute_ops(self.disk, &[DiskOp::Remove { file }, DiskOp::SyncDir { dir }])?;
+        }
+        Ok(())
     }
 
     /// Removes the database that a restore has written, once it is imported. It is a copy of the

@@ -105,7 +105,8 @@ fn read_wal(
 }
 
 /// Finds a file that shows that a member has run here. The empty store or empty etcd database of a
-/// first start that was interrupted before it had a WAL does not count.
+/// first start that was interrupted before it had a WAL does not count. A database of no bytes
+/// does, because a failed copy of a backup leaves that.
 fn evidence_of_wal(reader: &DiskReader, config: &Config) -> Result<Option<FileName>, BootError> {
     let dir = config.rev_dir.clone();
     match InspectedLog::read(reader, reader.clone(), dir, config.revlog_options()) {
@@ -124,7 +125,7 @@ fn evidence_of_wal(reader: &DiskReader, config: &Config) -> Result<Option<FileNa
     }
 
     let db = config.etcd_database_file();
-    let is_empty = reader.len(&db)?.is_none_or(|len| len == 0)
+    let is_empty = reader.len(&db)?.is_none()
         || import::check(reader, &db)
             .is_ok_and(|summary| summary.index == 0 && summary.revisions == 0);
     Ok((!is_empty).then_some(db))
@@ -201,7 +202,7 @@ impl Survey {
                 }
             };
             states.fetched = self.read_fetched(reader, config, log)?;
-            if has_placeholder || had_store {
+            if has_placeholder || had_store || reader.len(&config.peer_keys_file())?.is_some() {
                 states.empty = log.empty_state(reader, config)?;
             }
         }

@@ -15,6 +15,9 @@ pub(crate) const UNUSED_DB_PREFIX: &str = "unused-db-at-entry-";
 /// Name of the marker that the store was imported from a database.
 pub(crate) const IMPORTED_MARKER: &str = "norn-imported";
 
+/// Name of [`Config::peer_keys_file`].
+pub(crate) const PEER_KEYS_FILE: &str = "peer-keys.json";
+
 /// The beginning of the name of an exported database. The rest is a number that is not reused.
 pub(crate) const EXPORT_PREFIX: &str = "tmp-export-";
 
@@ -22,9 +25,15 @@ pub(crate) const EXPORT_PREFIX: &str = "tmp-export-";
 pub const LINEAGE_FILE: &str = "lineage.json";
 
 impl Config {
-    /// The file in which etcd keeps its database. Norn keeps a placeholder there.
+    /// The file in which etcd keeps its database. Norn imports it, and keeps no file there.
     pub fn etcd_database_file(&self) -> FileName {
         self.snap_dir.join("db")
+    }
+
+    /// The file in which the host keeps its own key and those of its peers. It is written at the
+    /// first start, so it also shows that the directory was used.
+    pub fn peer_keys_file(&self) -> FileName {
+        self.snap_dir.join(PEER_KEYS_FILE)
     }
 
     /// The file into which the host puts a peer's database when

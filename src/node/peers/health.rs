@@ -51,8 +51,6 @@ pub(crate) struct Health {
     is_replaying: bool,
     /// Whether a majority holds other data than this member's store.
     pub(crate) is_contradicted: bool,
-    /// Whether the server is stopping, and takes no more calls.
-    pub(crate) are_clients_disconnected: bool,
     /// Whether part of an append has arrived since the last heartbeat response.
     pub(crate) is_receiving: bool,
     /// The last member that asked for a vote, and until when that is reported to the leader.
@@ -71,7 +69,7 @@ impl Health {
     /// Whether a client's renewal would take effect. No lease may expire otherwise. A renewal may
     /// wait for a blocked disk, and a contradicted member refuses it.
     pub(crate) fn can_renew_leases(&self) -> bool {
-        self.disk.blocked_ticks() <= 1 && !self.is_contradicted && !self.are_clients_disconnected
+        self.disk.blocked_ticks() <= 1 && !self.is_contradicted
     }
 
     pub(crate) fn campaigns_last(&self) -> bool {

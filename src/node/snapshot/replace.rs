@@ -433,5 +433,6 @@ pub(crate) fn keep_contradicted_store(
 ) -> Result<FileName, DiskError> {
     write_marker(disk, config.contradicted_marker(), "")?;
 
-    quarantine::keep_contradicted(disk, &config.quarantine_dir(), &config.rev_dir)
+    let name = |number| format!("contradicted-{number}-rev");
+    quarantine::keep(disk, &config.quarantine_dir(), &config.rev_dir, name)
 }

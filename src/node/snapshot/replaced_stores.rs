@@ -131,8 +131,7 @@ mod tests {
         }
 
         write(&mut disk, &config.rev_dir, 1_000).unwrap();
-        quarantine::keep_contradicted(&mut disk, &config.quarantine_dir(), &config.rev_dir)
-            .unwrap();
+        crate::snapshot::replace::keep_contradicted_store(&mut disk, config).unwrap();
         disk
     }
 

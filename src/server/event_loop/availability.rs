@@ -28,8 +28,6 @@ const RETRY_FOR_TIMEOUTS: u64 = 3;
 pub(crate) struct Availability {
     /// Whether the node could not apply entries at the end of the last turn.
     is_unavailable: Cell<bool>,
-    /// Whether the member is about to stop, and takes no more calls from clients.
-    pub(super) is_closed: Cell<bool>,
     /// Whether the node is unavailable for a lasting reason, and other voters exist.
     closes_channels: watch::Sender<bool>,
     /// The connections whose streams that require a leader were ended recently.

@@ -52,10 +52,6 @@ impl Core {
         body: Bytes,
         on_start: impl FnOnce(CallId),
     ) -> Result<Bytes, Error> {
-        if self.availability.is_closed.get() && context.credentials != Credentials::Server {
-            return Err(Error::Stopped);
-        }
-
         let (sender, receiver) = oneshot::channel();
         let client = self.clients.at(context.origin.address);
         let started = self.start_call(&client, context, method, body, Waiter::Task(sender));
@@ -101,8 +97,7 @@ impl Core {
         body: Bytes,
         response: UnaryResponder,
     ) {
-        let is_gone = self.is_removed() || self.availability.is_closed.get();
-        if is_gone || self.availability.must_redirect(method) {
+        if self.is_removed() || self.availability.must_redirect(method) {
             response.redirect_to_other_member(&self.grpc_metrics);
             return;
         }
@@ -118,13 +113,6 @@ impl Core {
             }
             Err(Waiter::Task(_)) => unreachable!("the waiter is a client"),
         }
-    }
-
-    /// Fails all calls in flight, and those that clients make later. No write is acknowledged
-    /// afterwards.
-    pub(crate) fn close_to_clients(&self) {
-        self.availability.is_closed.set(true);
-        self.fail_pending_calls();
     }
 
     /// Whether any call or snapshot export is in progress.

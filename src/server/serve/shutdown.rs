@@ -7,7 +7,6 @@ use norn_membership::DIVERGED;
 use norn_node::{Method, NodeInput};
 use norn_storage::DiskError;
 
-use super::database_copies::DatabaseCopies;
 use super::error::RunError;
 use super::{ProcessExit, RunOutcome, unusable};
 use crate::config::MemberConfig;
@@ -33,7 +32,7 @@ const LINGER: Duration = Duration::from_millis(200);
 
 /// Added to etcd's advice to remove the data directory, which is not enough on its own: with its
 /// original flags, the member would come back as the one that was removed.
-const REJOIN_HINT: &str = "to join again it must be added (nornctl member add), and started with an empty data-dir and --initial-cluster-state=existing. Move the old files aside: if the cluster was forced, they may hold writes that it lacks";
+const REJOIN_HINT: &str = "to join again it must be added (nornctl member add), and started with the flags that this prints. The old files then move into member/quarantine: if the cluster was forced, they may hold writes that it lacks";
 
 /// The source of a request to stop the member: the program that embeds it, or else a signal.
 pub(super) struct ShutdownTrigger<'a> {
@@ -70,7 +69,6 @@ pub(super) async fn run_until_stopped(
     config: &MemberConfig,
     stop: &watch::Sender<bool>,
     mut trigger: ShutdownTrigger<'_>,
-    copies: Option<DatabaseCopies>,
 ) -> Result<RunOutcome, DiskError> {
     let owner = trigger.owner;
     let mut phase = core.phase();
@@ -100,7 +98,7 @@ pub(super) async fn run_until_stopped(
             return Ok(close_after_failure(core, outcome));
         }
         () = core.repairs.restart.notified() => {
-            shut_down(core, stop, config, None).await;
+            shut_down(core, stop, config).await;
             let is_suspect = true;
             core.event_loop.write_restart_markers(is_suspect)?;
             return Ok(RunOutcome::Restart);
@@ -110,7 +108,7 @@ pub(super) async fn run_until_stopped(
     if let Some((_, name)) = signal {
         core.log.info("received signal; shutting down", &[("signal", name.into())]);
     }
-    shut_down(core, stop, config, copies).await;
+    shut_down(core, stop, config).await;
 
     Ok(outcome_for_signal(signal))
 }
@@ -240,12 +238,7 @@ pub(super) async fn outcome_for_phase(
 }
 
 /// Stops a serving member gracefully.
-async fn shut_down(
-    core: &Rc<Core>,
-    stop: &watch::Sender<bool>,
-    config: &MemberConfig,
-    copies: Option<DatabaseCopies>,
-) {
+async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &MemberConfig) {
     let log = &core.log;
     let fields = [
         ("name", Value::from(&config.name)),
@@ -256,9 +249,6 @@ async fn shut_down(
     log.info("closing etcd server", &fields);
 
     stop.send_replace(true);
-    if let Some(copies) = &copies {
-        copies.on_clients_disconnected();
-    }
     transfer_leadership(core).await;
 
     let drained = async {
@@ -272,11 +262,7 @@ async fn shut_down(
         log.warn("some calls did not finish in time and were aborted", &[]);
     }
 
-    let lingering = time::sleep(LINGER);
-    if let Some(copies) = copies {
-        copies.stop().await;
-    }
-    lingering.await;
+    time::sleep(LINGER).await;
 
     if let Some(telemetry) = core.observers.tracer() {
         let _ = time::timeout(LEADER_TRANSFER_TIMEOUT, telemetry.close()).await;

@@ -10,7 +10,7 @@ use norn_node::{
     Config, Host, Inspection, Node, RepairSource, Time, is_generated_member_id,
     lineage_kept_by_etcd,
 };
-use norn_storage::{Disk as _, DiskError, DiskOp, placeholder};
+use norn_storage::{Disk as _, DiskError, DiskOp};
 
 use super::error::ServeError;
 use super::gate::{Admission, Gate};
@@ -18,7 +18,7 @@ use super::listeners::TlsSetup;
 use super::node_config::node_config;
 use super::start_log::log_start;
 use super::unusable::FailedStart;
-use super::{data_dir, flight, initial_auth, unusable};
+use super::{data_dir, flight, initial_auth, rejoin, unusable};
 use crate::config::MemberConfig;
 use crate::config::discovery::Discovery;
 use crate::connections::dialer::Dialer;
@@ -124,6 +124,13 @@ impl Opening<'_> {
         let waker = Arc::clone(&wake);
         let mut disk =
             data_dir::open(&config, log, &self.disk_metrics, move || waker.notify_one()).await?;
+
+        // The locks are on files that have moved, so the directory is opened again.
+        let is_cleared =
+            rejoin::clear_directory(&mut disk, &node_config(&config, self.started), log);
+        if is_cleared.map_err(ServeError::DataDir)? {
+            return Ok(None);
+        }
 
         // A full disk may have kept an earlier attempt from saving its lineage, which the applicant
         // then holds.
@@ -322,10 +329,9 @@ impl Opening<'_> {
         }
         let node = opened.map_err(|error| startup.with_directories(error))?;
 
-        match placeholder::create(&mut disk, &node.config().etcd_database_file()) {
-            // A full disk must not prevent a start. The WAL is locked all the same.
-            Ok(()) | Err(DiskError::NoSpace { .. }) => {}
-            Err(error) => return Err(startup.with_directories(error).into()),
+        if let Err(error) = norn_node::keep_etcd_out(&mut disk) {
+            let text = "cannot create the file that keeps etcd out; never start etcd on this data";
+            log.warn(text, &[("error", (&error.to_string()).into())]);
         }
         let initial_state = self
             .record_start(&node, &mut disk, &mut lineage)
@@ -487,11 +493,6 @@ impl OpenedMember {
         Ok(self.core.phase().borrow().clone())
     }
 
-    /// Whether this start has rebuilt the store, which is then verified before it is served.
-    pub(super) fn is_rebuilt(&self) -> bool {
-        self.repair.is_some()
-    }
-
     /// Waits until the member has started, and votes if it has joined by itself. With
     /// `--serve-without-leader`, it is enough that the local data can be read.
     async fn wait_until_caught_up(&self) {
@@ -595,7 +596,7 @@ async fn wait_until_readable(core: &Core) {
 }
 
 /// Whether the member has never caught up with its cluster, so that its data may lack keys.
-pub(super) fn is_joining(core: &Core) -> bool {
+fn is_joining(core: &Core) -> bool {
     core.with_node(|node| match node.members().member(node.id()) {
         Some(own) if own.is_learner => is_generated_member_id(own.id) || !own.is_started(),
         Some(own) => !own.is_started(),

@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use norn_command::temporary::{self, Temporary};
 use norn_files::entries::{self, parent};
+use norn_files::lock::DirectoryLock;
 use norn_membership::Lineage;
 use norn_node::{LINEAGE_FILE, Member, Members, cluster_id};
 use norn_proto::etcdserverpb as pb;
@@ -21,6 +23,7 @@ use norn_storage::wal::{Save, Wal, WalEntry, WalError, WalHardState, WalOptions,
 use norn_storage::{Disk as _, DiskError, DiskOp, FileName};
 use prost::Message as _;
 
+use super::restore_marker;
 use crate::bbolt::{self, BucketEdit, Database, DatabaseError};
 use crate::files::FileError;
 use crate::files::ownership::Owner;
@@ -155,7 +158,9 @@ fn check_has_only(
 ) -> Result<(), BootstrapError> {
     let dir = &paths.data_dir;
     temporary::remove_abandoned(&dir.join("member"));
+    remove_refused_member(paths);
 
+    let is_allowed = |name: &str| is_allowed(name) || restore_marker::is_obsolete(name);
     let is_free = match std::fs::read_dir(dir) {
         Ok(mut entries) => entries
             .all(|entry| entry.is_ok_and(|entry| is_allowed(&entry.file_name().to_string_lossy()))),
@@ -170,6 +175,19 @@ fn check_has_only(
             Err(BootstrapError::WalDirExists { path: wal_dir.clone() })
         }
         _ => Ok(()),
+    }
+}
+
+/// Removes a directory `member` that has only its lock file, as a refused start leaves it. A server
+/// that still waits there keeps it.
+fn remove_refused_member(paths: &DataDirPaths) {
+    let member = paths.data_dir.join("member");
+    let names = member.read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name());
+
+    if names.eq([".lock"]) && DirectoryLock::for_tool(paths, Duration::ZERO).is_ok() {
+        // If this fails, the directory is reported as not empty.
+        let _ = std::fs::remove_file(member.join(".lock"));
+        let _ = std::fs::remove_dir(member);
     }
 }
 
@@ -259,9 +277,10 @@ fn build(
             // Move the new WAL back so that it is removed with the temporary directory.
             let _ = rename_no_replace(wal_dir, &new_wal);
         }
-        placed
-    })?;
-    Ok(())
+        placed?;
+
+        Ok(restore_marker::clear(&paths.data_dir)?)
+    })
 }
 
 /// Creates a temporary directory on the same file system as `path`, so that it can be renamed.
@@ -271,6 +290,17 @@ fn temporary_dir_beside(
     created: &mut Vec<PathBuf>,
 ) -> Result<Temporary, FileError> {
     let dir = parent(path);
+    create_missing_dirs(dir, owner, created)?;
+
+    Temporary::dir_beside(path).map_err(FileError::at(dir))
+}
+
+/// Creates `dir` with its parents, and appends those that were missing to `created`.
+pub(super) fn create_missing_dirs(
+    dir: &Path,
+    owner: Option<Owner>,
+    created: &mut Vec<PathBuf>,
+) -> Result<(), FileError> {
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
     for dir in missing.into_iter().rev() {
@@ -281,7 +311,7 @@ fn temporary_dir_beside(
         }
         sync_dir(parent(dir))?;
     }
-    Temporary::dir_beside(path).map_err(FileError::at(dir))
+    Ok(())
 }
 
 fn write_log(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), BootstrapError> {

@@ -14,7 +14,7 @@ use norn_files::lock::LockError;
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
     #[error(
-        "{} is not a backup: it is a copy of the placeholder that Norn keeps at member/snap/db, \
+        "{} is not a backup: it is a copy of the placeholder that Norn kept at member/snap/db, \
          and has no data. Take a backup with nornctl snapshot save FILE, or name the member's \
          whole data directory",
         path.display()

@@ -235,8 +235,7 @@ fn commit_all(disk: &mut LayeredDisk, dir: &FileName) -> Result<(), MemberError>
     Ok(ops.iter().try_for_each(|op| disk.execute(op))?)
 }
 
-/// The path of etcd's database. In a Norn data directory it holds a placeholder, which keeps etcd
-/// from starting there.
+/// The path of etcd's database.
 pub(crate) const ETCD_DATABASE: &str = "member/snap/db";
 
 /// Whether the directory was last used by etcd.

@@ -1,13 +1,13 @@
-//! The placeholder that Norn keeps at `member/snap/db`, where etcd has its database. It is a text
-//! file, or an empty directory if an earlier version wrote it.
+//! The path `member/snap/db`, where etcd has its database and Norn has no file. Versions up to
+//! 0.6.0 kept a placeholder there, which is a text file or an empty directory.
 
 use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use norn_files::entries::{self, parent};
-use norn_files::placeholder::{has_appended_snapshot, is_placeholder_file};
-use norn_storage::placeholder::SNAPSHOT_OFFSET;
+use norn_storage::placeholder::{HEADER_COPY_NAME, SNAPSHOT_OFFSET, SNAPSHOT_TEXT, TEXT};
 
 use super::MemberError;
 use crate::bbolt::Database;
@@ -15,16 +15,37 @@ use crate::files::FileError;
 
 /// Whether `path`, at which a database is expected, is a placeholder of either form.
 pub(crate) fn is_placeholder(path: &Path) -> bool {
-    path.is_dir() || is_placeholder_file(path)
+    path.is_dir() || begins_with(path, TEXT)
+}
+
+/// Whether the file is a placeholder to which a stopping member has appended a snapshot, or a part
+/// of one.
+pub(crate) fn has_appended_snapshot(path: &Path) -> bool {
+    begins_with(path, &[TEXT, SNAPSHOT_TEXT].concat())
+}
+
+/// Whether the file has the snapshot of the last stop of the member in whose directory it is.
+pub(crate) fn has_snapshot_of_last_stop(path: &Path) -> bool {
+    let header = std::fs::read_to_string(path.with_file_name(HEADER_COPY_NAME));
+    let start = [TEXT, &header.unwrap_or_default()].concat();
+
+    start.len() == SNAPSHOT_OFFSET && begins_with(path, &start)
+}
+
+fn begins_with(path: &Path, text: &str) -> bool {
+    let mut start = vec![0; text.len()];
+    let read = File::open(path).and_then(|file| file.read_exact_at(&mut start, 0));
+
+    read.is_ok() && start == text.as_bytes()
 }
 
 /// Resolves the path that a command operates on. Runbooks for etcd name `DATA/member/snap/db`,
-/// which for a placeholder means the data directory `DATA`.
+/// which means the data directory `DATA` unless there is a database.
 ///
 /// # Errors
 /// `path` is a copy of a placeholder file that has no snapshot.
 pub(crate) fn resolve(path: &Path) -> Result<PathBuf, MemberError> {
-    if !is_placeholder(path) {
+    if path.exists() && !is_placeholder(path) {
         return Ok(path.to_owned());
     }
 
@@ -36,7 +57,7 @@ pub(crate) fn resolve(path: &Path) -> Result<PathBuf, MemberError> {
     };
     match data_dir(path.to_owned()).or_else(|| data_dir(path.canonicalize().ok()?)) {
         Some(data_dir) => Ok(data_dir),
-        None if path.is_dir() || has_appended_snapshot(path) => Ok(path.to_owned()),
+        None if !path.is_file() || has_appended_snapshot(path) => Ok(path.to_owned()),
         None => Err(MemberError::Placeholder { path: path.to_owned() }),
     }
 }

@@ -13,7 +13,6 @@ use crate::data_dir::placeholder;
 use crate::files::FileError;
 use norn_files::DataDirPaths;
 use norn_files::lock::{DirectoryLock, lock_for_reading};
-use norn_files::placeholder::has_appended_snapshot;
 
 /// A database file. If it was exported or extracted, it is in a temporary directory.
 pub struct SourceDatabase {
@@ -37,7 +36,7 @@ impl SourceDatabase {
         timeout: Duration,
     ) -> Result<SourceDatabase, MemberError> {
         let path = &placeholder::resolve(path)?;
-        if has_appended_snapshot(path) {
+        if placeholder::has_appended_snapshot(path) {
             let scratch = temporary_dir()?;
             let snapshot = placeholder::extract_snapshot(path, scratch.path())?;
             return Ok(SourceDatabase::temporary(snapshot, scratch));

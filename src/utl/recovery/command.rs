@@ -20,10 +20,11 @@ use super::selection::{self, Unordered};
 use super::{next_steps, report};
 use crate::cli::arguments::command_error;
 use crate::cli::flag_defaults::cli_spec;
+use crate::data_dir::restore_marker;
 use crate::files::ownership;
 
 /// # Errors
-/// The reason why the cluster cannot be recovered. In this case nothing has changed.
+/// The reason why the cluster cannot be recovered. In this case no data has changed.
 pub fn run(line: &CommandLine) -> CommandResult {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let target = recover(line, now, &mut |text| print!("{text}"))?;
@@ -51,6 +52,10 @@ fn recover(
     now: Duration,
     show: &mut dyn FnMut(&str),
 ) -> CommandResult<DataDirPaths> {
+    if !line.text("data-dir").is_empty() {
+        restore_marker::write(Path::new(line.text("data-dir"))).map_err(command_error)?;
+    }
+
     if line.args.is_empty() {
         return bad_args(
             "recover needs what is left: data directories, snapshots and continuous backups",
@@ -73,6 +78,8 @@ fn recover(
     let database = chosen.export().map_err(command_error)?;
 
     let data_dir = choose_data_dir(line, &chosen, &named)?;
+    restore_marker::write(&data_dir).map_err(command_error)?;
+
     let mut copies = Copies { chosen, named, found, unusable };
     open_earlier(line, &data_dir, &mut copies);
     selection::share_records(&mut copies.contents_mut());

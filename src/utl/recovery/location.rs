@@ -6,11 +6,9 @@ use std::time::SystemTime;
 use norn_command::temporary::Temporary;
 use norn_files::entries::parent;
 
-use crate::data_dir::source;
+use crate::data_dir::{has_member_files, source};
 use crate::files::FileError;
 
-/// The directories that a member has, whether Norn or etcd has run on it.
-const MEMBER_PARTS: [&str; 3] = ["wal", "rev", "snap"];
 /// A store with one of these files was intact when other data took its place.
 const KEPT_MARKERS: [&str; 2] = ["contradicted", "replaced"];
 
@@ -67,8 +65,6 @@ impl Location {
         }
     }
 
-    /// Whether it has any data. A member that waits with an empty directory has created some of its
-    /// directories already.
     pub(super) fn has_data(&self) -> bool {
         has_member_files(&self.member_dir())
     }
@@ -131,10 +127,6 @@ pub(super) fn find_earlier(data_dir: &Path) -> Vec<Location> {
 /// Whether two paths name the same file or directory, which need not exist.
 pub(super) fn is_same_file(one: &Path, other: &Path) -> bool {
     one == other || one.canonicalize().is_ok_and(|one| other.canonicalize().ok() == Some(one))
-}
-
-fn has_member_files(dir: &Path) -> bool {
-    MEMBER_PARTS.iter().any(|part| !children(&dir.join(part)).is_empty())
 }
 
 /// The entries of a directory, in the order of their names. Empty if it cannot be read.

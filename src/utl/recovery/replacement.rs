@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use norn_files::entries;
 
 use super::error::RecoveryError;
+use crate::data_dir::restore_marker;
 use crate::files::FileError;
-use crate::files::replace::{rename_no_replace, sync_dir, unused_backup_path};
+use crate::files::replace::{rename_no_replace, unused_backup_path};
 
 /// Replaces the old member by the new one. Returns the path where the old one is kept.
 ///
@@ -33,7 +34,7 @@ pub(crate) fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, Rec
             .map_err(|source| RecoveryError::PartlyReplaced { kept: kept.clone(), source })?;
     }
 
-    sync_dir(data_dir)?;
+    restore_marker::clear(data_dir)?;
     std::fs::remove_dir(new).map_err(FileError::at(new))?;
     Ok(kept)
 }

@@ -25,7 +25,6 @@ use crate::data_dir::offline_member::{self, MemberIdentity};
 use crate::data_dir::placeholder;
 use crate::data_dir::source::{self, SourceDatabase};
 use crate::snapshot::restore;
-use norn_files::placeholder::{has_appended_snapshot, is_own_placeholder};
 use norn_files::{DataDirPaths, LayeredDisk};
 
 const WAL_DIR: &str = "member/wal";
@@ -175,13 +174,13 @@ fn find_databases(
         let path = paths.path(&file);
         let is_usable_snapshot = name.ends_with(".snap.db") && !has_diverged;
         let is_database = name == "db" || is_usable_snapshot || name.starts_with("old-etcd-db-");
-        let is_appended = has_appended_snapshot(&path);
+        let is_appended = placeholder::has_appended_snapshot(&path);
         if !is_database || (placeholder::is_placeholder(&path) && !is_appended) {
             continue;
         }
 
         // Another cluster's snapshot would replace the member's data if it had a higher index.
-        if is_appended && !is_own_placeholder(&path) {
+        if is_appended && !placeholder::has_snapshot_of_last_stop(&path) {
             damage.push(Damage::whole_file(
                 &file,
                 "not used: it is not from this member's last stop",

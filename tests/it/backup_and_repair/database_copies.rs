@@ -1,50 +1,26 @@
-//! Jobs that back etcd up by copying `member/snap/db`.
+//! Jobs and start scripts that use `member/snap/db`, where Norn has no file.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use norn_storage::placeholder::TEXT;
-use norn_tests::command::{Output, etcdutl, nornctl_path, run};
-use norn_tests::poll::until;
-use norn_tests::req::put;
+use norn_storage::placeholder::{SNAPSHOT_OFFSET, TEXT};
+use norn_tests::command::{Output, etcdutl, find_tool, nornctl_path, run};
 use norn_tests::{Cluster, Server, ServerSetup};
-use rustix::fs::{XattrFlags, getxattr, setxattr};
-use rustix::io::Errno;
-use rustix::process::Signal;
 
 use crate::backup_and_repair::offline::{assert_has_keys, fill, nornutl};
 use crate::backup_and_repair::salvage::path_str;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-const COPIED_LINE: &str = "gave a database to a reader";
-const ACL_ATTRIBUTE: &str = "system.posix_acl_access";
-/// The version, and the entries of `u::rw,u:4321:r,g::-,m::r,o::-` as tag, rights and ID.
-const ACL: &[u8] = b"\x02\0\0\0\
-    \x01\0\x06\0\xff\xff\xff\xff\
-    \x02\0\x04\0\xe1\x10\0\0\
-    \x04\0\0\0\xff\xff\xff\xff\
-    \x10\0\x04\0\xff\xff\xff\xff\
-    \x20\0\0\0\xff\xff\xff\xff";
 
 fn database_of(server: &Server) -> PathBuf {
     server.data_dir().join("member/snap/db")
 }
 
-fn copy(from: &Path, to: &Path) {
-    run(Command::new("cp").arg("-R").arg(from).arg(to), TIMEOUT).ok();
-}
-
-fn stop_and_copy(server: &mut Server, name: &str) -> PathBuf {
-    let backup = server.dir().join(name);
-
-    server.terminate();
-    copy(&database_of(server), &backup);
-    backup
+/// The file that a stopping member of version 0.6.0 has left. It has three keys.
+fn sample() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("data/stopped-member-copy/db")
 }
 
 /// Restores as etcd's manual says for a copied database.
@@ -61,314 +37,175 @@ fn restore(backup: &Path) -> Server {
     restored
 }
 
-fn is_placeholder(content: &[u8]) -> bool {
-    content.starts_with(b"This is not a database.")
-}
-
-fn wait_until_readers_get_a_database(database: &Path) {
-    let has_data = || (!is_placeholder(&fs::read(database).unwrap())).then_some(());
-    until("a reader to get a database", TIMEOUT, has_data);
-}
-
 #[tokio::test]
-async fn each_copy_restores_the_writes_before_it() {
-    let server = Server::start();
-
-    for keys in [3, 7] {
-        fill(&server.client(), keys).await;
-        let backup = server.dir().join(format!("{keys}.db"));
-        copy(&database_of(&server), &backup);
-
-        assert_has_keys(&restore(&backup).client(), keys).await;
-    }
-}
-
-#[tokio::test]
-async fn each_copy_from_a_stopped_member_restores_the_writes_before_it() {
+async fn running_stopped_and_crashed_members_have_no_file_to_copy() {
     let mut server = Server::start();
+    fill(&server.client(), 3).await;
+    let database = database_of(&server);
+    assert!(database.symlink_metadata().is_err());
 
-    for keys in [3, 7] {
-        fill(&server.client(), keys).await;
-        let backup = stop_and_copy(&mut server, &format!("{keys}.db"));
-        server.try_start().unwrap();
+    server.terminate();
+    assert!(database.symlink_metadata().is_err());
 
-        assert_has_keys(&restore(&backup).client(), keys).await;
-    }
-    assert!(!server.data_dir().join("member/quarantine").exists());
+    server.try_start().unwrap();
+    server.kill();
+    assert!(database.symlink_metadata().is_err());
 }
 
-/// The sample has three keys, and was written by version 0.6.0.
 #[tokio::test]
-async fn stored_copy_from_a_stopped_member_restores() {
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/stopped-member-copy/db");
+async fn archive_of_a_running_members_directory_restores() {
+    let server = Server::start();
+    fill(&server.client(), 3).await;
+    let script = "mkdir copy && tar -C data -cf - . | tar -C copy -xf -";
 
-    assert_has_keys(&restore(&sample).client(), 3).await;
+    run(Command::new("sh").args(["-c", script]).current_dir(server.dir()), TIMEOUT).ok();
+
+    assert_has_keys(&restore(&server.dir().join("copy")).client(), 3).await;
+}
+
+#[test]
+fn etcd_refuses_the_directory_and_creates_no_database() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+    let mut server = Server::start();
+    server.terminate();
+
+    server.setup.binary = etcd;
+    let refused = server.try_start().unwrap_err();
+
+    assert!(refused.status.is_some_and(|status| !status.success()), "{refused:?}");
+    assert!(!database_of(&server).exists());
+}
+
+#[tokio::test]
+async fn start_removes_the_placeholder_of_an_earlier_version() {
+    let mut server = Server::start();
+    fill(&server.client(), 7).await;
+    server.terminate();
+    let database = database_of(&server);
+    let kept = server.data_dir().join("member/quarantine/000001-db");
+
+    fs::write(&database, TEXT).unwrap();
+    server.crash_and_restart();
+    assert!(!database.exists() && !kept.exists());
+
+    server.terminate();
+    fs::copy(sample(), &database).unwrap();
+    server.try_start().unwrap();
+
+    assert!(!database.exists());
+    assert_has_keys(&server.client(), 7).await;
+    assert_has_keys(&restore(&kept).client(), 3).await;
 }
 
 #[test]
 fn etcdutl_restores_the_snapshot_that_the_manuals_command_extracts() {
     let Some(etcdutl) = etcdutl() else { return };
-    let mut server = Server::start();
-    stop_and_copy(&mut server, "COPY");
+    let dir = tempfile::tempdir().unwrap();
+    fs::copy(sample(), dir.path().join("COPY")).unwrap();
     let command = "tail -n +10 COPY > snapshot.db";
     assert!(norn_tests::page::read("reference/file-formats.md").contains(command));
 
-    run(Command::new("sh").args(["-c", command]).current_dir(server.dir()), TIMEOUT).ok();
+    run(Command::new("sh").args(["-c", command]).current_dir(&dir), TIMEOUT).ok();
 
     let restore = ["snapshot", "restore", "snapshot.db", "--data-dir", "restored"];
-    run(Command::new(etcdutl).args(restore).current_dir(server.dir()), TIMEOUT).ok();
+    run(Command::new(etcdutl).args(restore).current_dir(&dir), TIMEOUT).ok();
 }
 
 #[tokio::test]
-async fn survivor_of_a_lost_quorum_gives_its_data() {
-    let mut cluster = Cluster::start(3);
-    fill(&cluster.servers[0].client(), 3).await;
-    cluster.servers[0].terminate();
-    cluster.servers[1..].iter_mut().for_each(Server::kill);
-    let survivor = &mut cluster.servers[0];
+async fn salvage_uses_an_appended_snapshot_only_if_it_is_from_the_last_stop() {
+    let dir = tempfile::tempdir().unwrap();
+    let snap = dir.path().join("member/snap");
+    fs::create_dir_all(&snap).unwrap();
+    fs::copy(sample(), snap.join("db")).unwrap();
 
-    survivor.launch();
-    wait_until_readers_get_a_database(&database_of(survivor));
-    let backup = stop_and_copy(survivor, "backup.db");
+    let salvaged = dir.path().join("salvaged.db");
+    let salvage = || nornutl(&["salvage", path_str(dir.path()), "--output", path_str(&salvaged)]);
+    assert!(!salvage().status.success());
 
-    assert_has_keys(&restore(&backup).client(), 3).await;
-}
-
-#[tokio::test]
-async fn start_leaves_the_snapshot_to_its_links_and_needs_no_right_to_write_it() {
-    let mut server = Server::start();
-    fill(&server.client(), 3).await;
-    let database = database_of(&server);
-    let link = server.dir().join("link.db");
-    fs::set_permissions(&database, fs::Permissions::from_mode(0o440)).unwrap();
-    server.terminate();
-    fs::hard_link(&database, &link).unwrap();
-
-    server.try_start().unwrap();
-
-    assert_eq!(database.metadata().unwrap().permissions().mode() & 0o777, 0o440);
-    assert_has_keys(&restore(&link).client(), 3).await;
-}
-
-/// A connection that has sent nothing yet is not closed by the stop.
-#[test]
-fn no_write_is_acknowledged_after_the_snapshot() {
-    let mut server = Server::start();
-    let mut connection = TcpStream::connect(server.client_address()).unwrap();
-    connection.set_read_timeout(Some(TIMEOUT)).unwrap();
-    // The member accepts connections in order, so it has the first one after this request.
-    let mut status = Command::new(nornctl_path());
-    status.args(["endpoint", "status", "--endpoints", &server.client_url()]);
-    run(&mut status, TIMEOUT).ok();
-
-    server.signal(Signal::TERM);
-    server.wait_log("appended a snapshot");
-
-    let request = "POST /v3/kv/put HTTP/1.0\r\nContent-Length: 14\r\n\r\n{\"key\":\"aw==\"}";
-    let mut response = String::new();
-    // The member may have exited by now.
-    let _ = connection.write_all(request.as_bytes());
-    let _ = connection.read_to_string(&mut response);
-    assert!(!response.contains("revision"), "{response}");
-}
-
-#[tokio::test]
-async fn salvage_uses_the_snapshot_of_the_last_stop() {
-    let mut server = Server::start();
-    fill(&server.client(), 3).await;
-    server.terminate();
-    let data_dir = server.data_dir();
-    for lost in ["member/rev", "member/wal"] {
-        fs::remove_dir_all(data_dir.join(lost)).unwrap();
-    }
-
-    let salvaged = server.dir().join("salvaged.db");
-    nornutl(&["salvage", path_str(&data_dir), "--output", path_str(&salvaged)]).ok();
-
-    assert_has_keys(&restore(&salvaged).client(), 3).await;
-}
-
-#[tokio::test]
-async fn salvage_ignores_the_snapshot_of_another_cluster() {
-    let mut server = Server::start();
-    let mut other = Server::start();
-    fill(&server.client(), 3).await;
-    fill(&other.client(), 20).await;
-    server.terminate();
-    fs::rename(stop_and_copy(&mut other, "other.db"), database_of(&server)).unwrap();
-
-    let salvaged = server.dir().join("salvaged.db");
-    nornutl(&["salvage", path_str(&server.data_dir()), "--output", path_str(&salvaged)]);
+    let header = &fs::read(sample()).unwrap()[TEXT.len()..SNAPSHOT_OFFSET];
+    fs::write(snap.join("db-header"), header).unwrap();
+    salvage().ok();
 
     assert_has_keys(&restore(&salvaged).client(), 3).await;
 }
 
 #[test]
-fn start_frees_the_space_of_the_snapshot() {
-    let mut server = Server::start();
-    server.terminate();
-    let snapshot = database_of(&server).metadata().unwrap();
-
-    server.try_start().unwrap();
-
-    // A later file may reuse the inode, but it has a name then.
-    let descriptors = fs::read_dir(format!("/proc/{}/fd", server.pid())).unwrap();
-    let mut open_files = descriptors.filter_map(|entry| entry.ok()?.path().metadata().ok());
-    assert!(!open_files.any(|file| file.ino() == snapshot.ino() && file.nlink() == 0));
-}
-
-#[tokio::test]
-async fn incomplete_copy_from_a_stopped_member_is_refused() {
-    let mut server = Server::start();
-    fill(&server.client(), 3).await;
-    let backup = stop_and_copy(&mut server, "backup.db");
-    let content = fs::read(&backup).unwrap();
+fn incomplete_copy_with_an_appended_snapshot_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup.db");
+    let content = fs::read(sample()).unwrap();
 
     // Without its checksum, the rest looks like a whole database.
     for missing in [1, 32, content.len() / 2] {
         fs::write(&backup, &content[..content.len() - missing]).unwrap();
 
-        let refused = try_restore(&backup, &server.dir().join("restored"));
+        let refused = try_restore(&backup, &dir.path().join("restored"));
         assert!(refused.stderr.contains("is incomplete or damaged"), "{refused:?}");
     }
 }
 
 #[tokio::test]
-async fn earlier_copy_that_is_moved_back_is_kept_in_quarantine() {
-    let mut server = Server::start();
-    fill(&server.client(), 3).await;
-    let backup = stop_and_copy(&mut server, "backup.db");
-    server.try_start().unwrap();
-    fill(&server.client(), 7).await;
-    server.terminate();
+async fn failed_restore_is_not_followed_by_an_empty_cluster() {
+    for command in [&["snapshot", "restore"][..], &["recover", "--yes"]] {
+        let mut server = Server::prepare(ServerSetup::single_member());
+        let data_dir = server.data_dir();
+        let missing = server.dir().join("missing.db");
 
-    fs::rename(&backup, database_of(&server)).unwrap();
-    server.try_start().unwrap();
+        let arguments = [path_str(&missing), "--data-dir", path_str(&data_dir)];
+        assert!(!nornutl(&[command, &arguments].concat()).status.success());
 
-    assert_has_keys(&server.client(), 7).await;
-    let kept = server.data_dir().join("member/quarantine/000001-db");
-    assert_has_keys(&restore(&kept).client(), 3).await;
+        let refused = server.try_start().unwrap_err();
+        assert!(refused.reason.contains("is an unfinished restore"), "{refused:?}");
+
+        try_restore(&sample(), &data_dir).ok();
+        server.try_start().unwrap();
+        assert_has_keys(&server.client(), 3).await;
+    }
 }
 
+#[test]
+fn database_of_no_bytes_is_not_followed_by_an_empty_cluster() {
+    let mut server = Server::prepare(ServerSetup::single_member());
+    let database = database_of(&server);
+    fs::create_dir_all(database.parent().unwrap()).unwrap();
+    fs::write(&database, "").unwrap();
+
+    let refused = server.try_start().unwrap_err();
+
+    assert!(refused.reason.contains("member/snap/db exists"), "{refused:?}");
+}
+
+/// That is what a start script does if `test -f member/snap/db` fails.
 #[tokio::test]
-async fn no_stale_database_stays_in_the_directory() {
-    let mut server = Server::start();
-    fill(&server.client(), 3).await;
-    let database = database_of(&server);
-    server.terminate();
-    server.try_start().unwrap();
-
-    assert!(!is_placeholder(&fs::read(&database).unwrap()));
-    server.kill();
-
-    assert_eq!(fs::read_to_string(&database).unwrap(), TEXT);
-}
-
-#[tokio::test]
-async fn member_starts_on_a_directory_that_was_copied_while_it_ran() {
-    let mut server = Server::start();
-    fill(&server.client(), 3).await;
-    let saved = server.dir().join("saved");
-    copy(&server.data_dir(), &saved);
-    server.client().put(put("later", "v")).await.unwrap();
-    server.kill();
-
-    fs::remove_dir_all(server.data_dir()).unwrap();
-    fs::rename(&saved, server.data_dir()).unwrap();
-    server.try_start().unwrap();
-
-    assert_has_keys(&server.client(), 3).await;
-}
-
-/// That is how etcd opens its database.
-#[test]
-fn writer_finds_the_placeholder_and_later_readers_a_database() {
-    let server = Server::start();
-    let database = database_of(&server);
-
-    let file = fs::File::options().read(true).write(true).open(&database).unwrap();
-    assert!(is_placeholder(std::io::read_to_string(file).unwrap().as_bytes()));
-
-    wait_until_readers_get_a_database(&database);
-}
-
-#[test]
-fn reading_keeps_the_permissions_that_an_operator_has_set() {
-    let server = Server::start();
-    let database = database_of(&server);
-    fs::set_permissions(&database, fs::Permissions::from_mode(0o640)).unwrap();
-
-    assert!(!is_placeholder(&fs::read(&database).unwrap()));
-
-    assert_eq!(database.metadata().unwrap().permissions().mode() & 0o777, 0o640);
-}
-
-#[test]
-fn reading_keeps_an_acl() {
-    let server = Server::start();
-    let database = database_of(&server);
-    setxattr(&database, ACL_ATTRIBUTE, ACL, XattrFlags::empty()).unwrap();
-
-    assert!(!is_placeholder(&fs::read(&database).unwrap()));
-
-    let mut kept = [0; ACL.len()];
-    getxattr(&database, ACL_ATTRIBUTE, &mut kept[..]).unwrap();
-    assert_eq!(kept, ACL);
-}
-
-#[test]
-fn reading_adds_no_acl_from_the_directory() {
-    let server = Server::start();
-    let database = database_of(&server);
-    let directory = database.parent().unwrap();
-    setxattr(directory, "system.posix_acl_default", ACL, XattrFlags::empty()).unwrap();
-
-    assert!(!is_placeholder(&fs::read(&database).unwrap()));
-
-    let inherited = getxattr(&database, ACL_ATTRIBUTE, &mut [0; ACL.len()][..]);
-    assert_eq!(inherited, Err(Errno::NODATA));
-}
-
-/// Its empty database would restore without an error.
-#[test]
-fn member_that_has_not_caught_up_gives_no_database() {
+async fn member_that_is_removed_and_added_again_joins_and_keeps_its_old_data() {
     let mut cluster = Cluster::start(3);
-    cluster.servers.iter_mut().for_each(Server::kill);
-    let server = &mut cluster.servers[0];
-    server.wipe();
+    fill(&cluster.servers[2].client(), 3).await;
+    let old_id = cluster.servers[2].client().status().await.unwrap().header.unwrap().member_id;
+    cluster.servers[2].terminate();
+    cluster.leader().await;
 
-    server.launch();
-    server.wait_log("became pre-candidate");
+    let endpoint = cluster.servers[0].client_url();
+    let peer_url = cluster.servers[2].peer_port.url();
+    let old_id = format!("{old_id:x}");
+    for change in [&["remove", &old_id][..], &["add", "n3", "--peer-urls", &peer_url]] {
+        // A cluster refuses to change its members for five seconds after they have connected.
+        let is_changed = || {
+            let mut nornctl = Command::new(nornctl_path());
+            nornctl.args(["--endpoints", &endpoint, "member"]).args(change);
+            run(&mut nornctl, TIMEOUT).status.success().then_some(())
+        };
+        norn_tests::poll::until("the members to change", TIMEOUT, is_changed);
+    }
 
-    assert_eq!(fs::read_to_string(database_of(server)).unwrap(), TEXT);
+    let server = &mut cluster.servers[2];
+    server.setup.existing = true;
+    server.try_start().unwrap();
+    assert_has_keys(&server.client(), 3).await;
 
-    server.terminate();
-    assert_eq!(fs::read_to_string(database_of(server)).unwrap(), TEXT);
-}
-
-#[test]
-fn readers_get_a_database_again_after_a_failure() {
-    let mut server = Server::start();
-    let database = database_of(&server);
-    // The next placeholder cannot be written then, as on a full disk.
-    let obstacle = database.with_file_name("tmp-placeholder");
-    fs::create_dir(&obstacle).unwrap();
-
-    assert!(is_placeholder(&fs::read(&database).unwrap()));
-    server.wait_log("copies of member/snap/db will have no data");
-
-    fs::remove_dir(&obstacle).unwrap();
-    wait_until_readers_get_a_database(&database);
-}
-
-#[test]
-fn nornutl_makes_no_running_member_write_a_database() {
-    let mut server = Server::start();
-    let database = database_of(&server);
-
-    let refused = nornutl(&["snapshot", "status", path_str(&database)]);
-    assert!(refused.stderr.contains("a server is running here"), "{refused:?}");
-
-    server.terminate();
-    assert_eq!(server.count_lines(COPIED_LINE), 0);
+    let mut old = Server::prepare(ServerSetup::single_member());
+    let kept = server.data_dir().join("member/quarantine/removed-1-member");
+    nornutl(&["recover", "--yes", path_str(&kept), "--data-dir", path_str(&old.data_dir())]).ok();
+    old.setup.name = "n3".to_owned();
+    old.try_start().unwrap();
+    assert_has_keys(&old.client(), 3).await;
 }

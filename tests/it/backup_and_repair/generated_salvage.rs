@@ -11,7 +11,7 @@ use norn_tests::req::*;
 use norn_tests::{Server, ServerSetup};
 use norn_words::splitmix64;
 
-use super::salvage::{read_tree, salvage, snapshot_keys, stop_without_snapshot};
+use super::salvage::{read_tree, salvage, snapshot_keys};
 
 const DEFAULT_SEEDS: u64 = 40;
 const WRITES: u64 = 120;
@@ -47,7 +47,7 @@ async fn write_history(owner: &str) -> (Server, BTreeMap<Bytes, Bytes>) {
         }
     }
 
-    stop_without_snapshot(&mut server);
+    server.terminate();
     (server, truth)
 }
 

@@ -353,25 +353,30 @@ async fn every_command_verifies_the_checksum_of_a_snapshot() {
 }
 
 #[tokio::test]
-async fn db_placeholder_path_resolves_to_data_dir() {
+async fn path_of_etcds_database_resolves_to_data_dir() {
     let (server, _) = stopped_server().await;
     let dir = server.data_dir();
     let copy = server.dir().join("copy.db");
     let db = dir.join("member/snap/db");
     let hash = nornutl(&["hashkv", path_str(&dir)]).ok();
-    fs::copy(&db, &copy).unwrap();
-    for is_file in [false, true] {
-        fs::remove_dir(&db).or_else(|_| fs::remove_file(&db)).unwrap();
-        if is_file { fs::copy(&copy, &db).map(drop) } else { fs::create_dir(&db) }.unwrap();
+    for shape in ["absent", "directory", "placeholder"] {
+        match shape {
+            "directory" => fs::create_dir(&db).unwrap(),
+            "placeholder" => {
+                fs::remove_dir(&db).unwrap();
+                fs::write(&db, norn_storage::placeholder::TEXT).unwrap();
+            }
+            _ => assert!(!db.exists()),
+        }
         assert_eq!(nornutl(&["hashkv", path_str(&db)]).ok(), hash);
         assert!(nornutl(&["snapshot", "status", path_str(&db)]).ok().contains(", 4, 3, "));
-        restore(&db, &server.dir().join(format!("new-{is_file}")), &["--skip-hash-check"]);
+        restore(&db, &server.dir().join(format!("new-{shape}")), &["--skip-hash-check"]);
         let migrated = nornutl(&["migrate", "--data-dir", path_str(&dir), "--target-version=3.6"]);
         assert!(migrated.stderr.contains("this is a Norn data directory"), "{migrated:?}");
         nornutl(&["defrag", "--data-dir", path_str(&db)]).ok();
     }
 
-    // A copy from a crashed member has no snapshot.
+    // A copy from a crashed member of 0.6.0 has no snapshot.
     fs::write(&copy, norn_storage::placeholder::TEXT).unwrap();
     let refused = nornutl(&["snapshot", "status", path_str(&copy)]);
     assert!(

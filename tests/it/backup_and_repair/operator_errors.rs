@@ -497,9 +497,6 @@ async fn stray_backups_and_stores_are_reported_and_kept() {
         trial.reset();
         trial.log.clear();
         let file = dir.join(place);
-        if place.starts_with("member/snap/db") {
-            files::remove(&dir.join("member/snap/db"));
-        }
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::copy(&backup, &file).unwrap();
         trial

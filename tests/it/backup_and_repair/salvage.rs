@@ -57,12 +57,6 @@ fn corrupt(server: &Server, dir: &str, needle: &str) {
     assert!(is_found, "{needle} is not in member/{dir}");
 }
 
-/// The snapshot of the stop would make up for any damage, and leave nothing to test.
-pub(crate) fn stop_without_snapshot(server: &mut Server) {
-    server.terminate();
-    fs::write(server.data_dir().join("member/snap/db"), norn_storage::placeholder::TEXT).unwrap();
-}
-
 fn remove_wal(server: &Server) {
     fs::rename(server.data_dir().join("member/wal"), server.dir().join("wal")).unwrap();
 }
@@ -122,7 +116,7 @@ async fn salvage_with_damaged_wal_keeps_all_stored_data() {
     let mut server = Server::start_with(ServerSetup::single_member());
     let client = server.client();
     fill(&client, 30).await;
-    stop_without_snapshot(&mut server);
+    server.terminate();
     corrupt(&server, "wal", "value 10");
     let dir = server.data_dir();
     let before = read_tree(&dir);
@@ -171,7 +165,7 @@ async fn salvage_with_damaged_wal_keeps_all_stored_data() {
 async fn recover_says_how_to_include_a_separate_wal() {
     let mut server = Server::start_with(ServerSetup::single_member());
     fill(&server.client(), 3).await;
-    stop_without_snapshot(&mut server);
+    server.terminate();
     remove_wal(&server);
     let dir = server.data_dir();
     let new = server.dir().join("new");
@@ -193,7 +187,7 @@ async fn salvage_recovers_any_lost_store_file_from_wal() {
     compact_and_checkpoint(&client).await;
     fill(&client, 2).await;
     let expected = served_keys(&client).await;
-    stop_without_snapshot(&mut server);
+    server.terminate();
     let mut last = PathBuf::new();
     for (file, bytes) in read_tree(&server.data_dir().join("member/rev")) {
         for damaged in [Some(&bytes[..bytes.len() / 2]), None] {
@@ -219,7 +213,7 @@ async fn the_wal_and_the_store_fill_each_others_gaps() {
     let mut server = Server::start_with(ServerSetup::single_member());
     let client = server.client();
     fill(&client, 40).await;
-    stop_without_snapshot(&mut server);
+    server.terminate();
     for (dir, value) in [("wal", 11), ("rev", 15), ("wal", 22), ("rev", 30), ("rev", 39)] {
         corrupt(&server, dir, &format!("value {value}"));
     }
@@ -240,7 +234,7 @@ async fn lost_keys_and_revisions_are_listed() {
         client.put(put(key, value)).await.unwrap();
     }
     client.defragment().await.unwrap();
-    stop_without_snapshot(&mut server);
+    server.terminate();
     corrupt(&server, "rev", "first loss");
     corrupt(&server, "rev", "second loss");
     remove_wal(&server);
@@ -271,7 +265,7 @@ async fn authentication_is_not_turned_off_without_consent() {
     }
     compact_and_checkpoint(&client).await;
     enable_auth(&client).await;
-    stop_without_snapshot(&mut server);
+    server.terminate();
     fs::remove_file(server.data_dir().join("member/rev/checkpoint")).unwrap();
     let (output, with_auth) = salvage(&server, &[]);
     assert!(output.ok().contains("authentication is on"));
@@ -300,7 +294,7 @@ async fn authentication_is_not_turned_off_without_consent() {
 async fn the_index_image_names_lost_keys() {
     let mut server = Server::start_with(crate::backup_and_repair::damage::frequent_checkpoints());
     crate::backup_and_repair::damage::fill(&server).await;
-    stop_without_snapshot(&mut server);
+    server.terminate();
     remove_wal(&server);
     let segment = member_files(&server, "rev", ".seg").remove(0);
     let mut bytes = fs::read(&segment).unwrap();
@@ -325,7 +319,7 @@ async fn a_key_whose_deletion_was_compacted_is_dropped_or_listed() {
     client.delete(del("gone")).await.unwrap();
     client.put(put("last", "1")).await.unwrap();
     compact_and_checkpoint(&client).await;
-    stop_without_snapshot(&mut server);
+    server.terminate();
     remove_wal(&server);
     for list in member_files(&server, "rev", ".live") {
         fs::remove_file(list).unwrap();

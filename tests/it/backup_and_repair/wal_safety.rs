@@ -192,16 +192,6 @@ async fn a_member_whose_directory_is_removed_exits() {
     assert!(!server.data_dir().exists(), "a later start would take it for a member's");
 }
 
-/// Start scripts run `test -f member/snap/db`, and replace a member that has no such file.
-#[test]
-fn a_member_with_data_has_a_file_where_etcd_has_its_database() {
-    let mut server = Server::start();
-    let db = server.data_dir().join("member/snap/db");
-    assert!(db.is_file());
-    server.terminate();
-    assert!(db.is_file());
-}
-
 #[tokio::test]
 async fn member_with_rolled_back_data_dir_refuses_to_start() {
     let mut cluster = Cluster::start_with(3, &setup_of_three());

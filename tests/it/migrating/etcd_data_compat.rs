@@ -157,8 +157,8 @@ impl RecoveryCase {
         server.kill();
         let kept = server.dir().join("kept");
         fs::rename(server.data_dir(), &kept).unwrap();
-        // Norn leaves a directory at the path of the database.
-        let _ = fs::remove_dir(kept.join("member/snap/db"));
+        // Only Norn creates this file, which keeps etcd out.
+        let _ = fs::remove_file(kept.join("proxy"));
         fs::write(kept.join("member/snap/db"), db).unwrap();
         let ours = kept.join("member/rev");
         if ours.exists() {

@@ -176,7 +176,8 @@ fn plan(cluster: &Cluster) -> String {
 #[tokio::test]
 async fn plan_warns_of_a_version_rise_and_a_skipped_comparison() {
     let current = plan(&Cluster::start_with(1, &ServerSetup::single_member()));
-    assert!(current.contains("4. compare its data") && !current.contains("Warning"), "{current}");
+    assert!(current.contains("4. compare its data") && !current.contains("rises"), "{current}");
+    assert!(current.contains("has no file member/snap/db"), "{current}");
 
     let Some(etcd) = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5") else { return };
     for (members, when) in [(1, "is the last member that runs"), (2, "Once no member does")] {

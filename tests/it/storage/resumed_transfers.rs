@@ -14,7 +14,7 @@ use norn_tests::poll::{until, until_async};
 use norn_tests::req::put;
 use norn_tests::{Cluster, Server, ServerSetup, files};
 
-use crate::backup_and_repair::salvage::{salvage, snapshot_keys, stop_without_snapshot};
+use crate::backup_and_repair::salvage::{salvage, snapshot_keys};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MEGABYTE: usize = 1 << 20;
@@ -235,7 +235,7 @@ async fn salvage_reads_received_segments() {
     let mut transfer = StalledTransfer::start().await;
     transfer.repair_link();
     transfer.learner.wait_log("applied snapshot");
-    stop_without_snapshot(&mut transfer.learner);
+    transfer.learner.terminate();
 
     // Return to the moment at which the old store is gone, and the new one is not renamed yet.
     let store = transfer.learner.data_dir().join("member/rev");

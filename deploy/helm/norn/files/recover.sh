@@ -38,5 +38,7 @@ elif [ -e restore.db ]; then
     [ ! -e data ] || mv data "before-restore-$(date +%s)"
     nornutl recover --yes restore.db --data-dir data --name "$POD_NAME" --initial-advertise-peer-urls "$PEER_URL"
     finish restore.db $?
+    # A failed restore leaves a marker that would stop the container. This member waits instead, because it never starts a cluster by itself.
+    rm -f data/member.tmp.norn-restore
   fi
 fi

@@ -259,20 +259,6 @@ fn invalid_requests_return_etcd_errors() {
 }
 
 #[test]
-fn no_lease_expires_after_the_clients_are_disconnected() {
-    let (mut world, id) = single_node();
-    let grant = pb::LeaseGrantRequest { ttl: 3, id: 9 };
-    let _: pb::LeaseGrantResponse = world.call(id, Method::LeaseGrant, &grant).unwrap();
-    let request = pb::PutRequest { lease: 9, ..put_request("a", "v") };
-    let _: pb::PutResponse = world.call(id, Method::Put, &request).unwrap();
-
-    world.input(id, NodeInput::ClientsDisconnected);
-    world.run(20_000);
-
-    assert_eq!(world.get(id, "a").as_deref(), Some("v"));
-}
-
-#[test]
 fn leases_expire_with_their_keys_in_one_revision() {
     let (mut world, id) = single_node();
     let grant = pb::LeaseGrantRequest { ttl: 3, id: 9 };

@@ -56,9 +56,6 @@ pub mod task {
 
 pub(crate) use crate::platform::os::{HAS_PROCFS, memory_limit};
 
-/// Whether other programs can read the data directory.
-pub(crate) const HAS_REAL_FILES: bool = true;
-
 pub mod disk {
     pub(crate) use crate::platform::disk::disable_prefetch;
     pub(crate) use crate::platform::disk::received_snapshot::SnapshotReceiver;
@@ -97,20 +94,6 @@ pub mod signal {
                 _ = self.terminate.recv() => (SignalKind::terminate().as_raw_value(), "terminated"),
                 _ = self.interrupt.recv() => (SignalKind::interrupt().as_raw_value(), "interrupt"),
             }
-        }
-    }
-
-    /// The signal that another process waits to open a file on which this one has a lease.
-    pub(crate) struct FileLeaseSignal(Signal);
-
-    impl FileLeaseSignal {
-        /// Catches the signal. Only the simulated runtime returns `None`.
-        pub(crate) fn catch() -> std::io::Result<Option<FileLeaseSignal>> {
-            Ok(Some(FileLeaseSignal(signal(SignalKind::io())?)))
-        }
-
-        pub(crate) async fn next(&mut self) {
-            self.0.recv().await;
         }
     }
 }

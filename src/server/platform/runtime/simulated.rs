@@ -383,9 +383,6 @@ pub(crate) async fn run_on_helper<T>(work: impl Future<Output = T>) -> T {
 /// `/proc` describes the simulator, and differs between two runs of one seed.
 pub(crate) const HAS_PROCFS: bool = false;
 
-/// A simulated data directory is not in the file system.
-pub(crate) const HAS_REAL_FILES: bool = false;
-
 /// The memory of a simulated machine.
 pub(crate) fn memory_limit() -> Option<u64> {
     Some(4 << 30)

@@ -36,17 +36,3 @@ impl ShutdownSignals {
         (15, "terminated")
     }
 }
-
-/// No other process opens a simulated file, so this signal does not exist.
-pub(crate) enum FileLeaseSignal {}
-
-impl FileLeaseSignal {
-    pub(crate) fn catch() -> std::io::Result<Option<FileLeaseSignal>> {
-        Ok(None)
-    }
-
-    #[allow(clippy::needless_pass_by_ref_mut, reason = "the real runtime needs it")]
-    pub(crate) async fn next(&mut self) {
-        match *self {}
-    }
-}
