@@ -207,6 +207,12 @@ impl Inspection {
         }
     }
 
+    /// Whether the start imports the database of an etcd that has run in this directory.
+    pub fn takes_over_from_etcd(&self) -> bool {
+        matches!(self.plan, BootPlan::Resume { source: StateSource::Database, .. })
+            && self.log_origin() != Some(LogOrigin::Restore)
+    }
+
     /// Starts the node. The files must not have changed since the inspection.
     ///
     /// # Errors

@@ -30,6 +30,7 @@ pub mod platform;
 mod prometheus;
 #[doc(hidden)]
 pub mod proxies;
+mod record_file;
 mod repair;
 #[doc(hidden)]
 pub mod routes;

@@ -87,7 +87,7 @@ async fn serve_route(
             page(200, JSON, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
         }
         PeerPage::Downgrade => downgrade_enabled(core).await,
-        PeerPage::Stream => serve_stream(core, needs, rest, &request.into_parts().0).await,
+        PeerPage::Stream => serve_stream(core, rest, &request.into_parts().0).await,
         PeerPage::Hash => hash_kv(core, needs, request).await,
         PeerPage::TimeToLive => serve_lease_time_to_live(core, needs, request).await,
         PeerPage::Promote => promote(core, rest, request.headers()).await,
@@ -103,8 +103,7 @@ async fn serve_route(
         // Only a server that waits for its cluster dials itself.
         PeerPage::Itself => not_found(),
         PeerPage::Confirm => {
-            let own_id = Some(core.transport.id());
-            senders::confirm(&core.transport.dialer.nonces, own_id, request).await
+            senders::confirm(&core.transport.dialer.nonces, Some(&core.transport), request).await
         }
     }
 }
@@ -212,7 +211,7 @@ fn record_sender(core: &Core, headers: &HeaderMap) {
     }
 }
 
-async fn serve_stream(core: &Core, needs: Needs, path: &str, request: &Parts) -> Response<Body> {
+async fn serve_stream(core: &Rc<Core>, path: &str, request: &Parts) -> Response<Body> {
     let headers = &request.headers;
     if let Err(refused) = check_versions(core, headers) {
         return *refused;
@@ -240,7 +239,7 @@ async fn serve_stream(core: &Core, needs: Needs, path: &str, request: &Parts) ->
 
     // The stream carries every later write, so it is audited like a download of the data.
     let download = PeerDownload::new("PeerStream", &request.extensions, Some(from));
-    let is_proved = match senders::check(core, needs, from, request).await {
+    let is_proved = match senders::check_stream(core, from, request).await {
         Ok(grounds) => grounds == Grounds::Proved,
         Err(refusal) => {
             core.transport.log_refused_stream(&core.log, from, &refusal.to_string());

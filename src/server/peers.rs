@@ -5,6 +5,7 @@ pub mod codec;
 pub(crate) mod database_claims;
 mod encounters;
 pub(crate) mod export_reader;
+pub(crate) mod keys;
 mod local_member;
 mod pool;
 mod requests;

@@ -425,6 +425,7 @@ async fn serve_message(
             streams::decode::<norn_proto::etcdserverpb::SnapshotRequest>(message)?;
             Reply::Stream(streams::snapshot(rpc).await?)
         }
+        Route::AuthEnable => Reply::Message(passwords::enable_auth(rpc, message).await?),
         Route::Authenticate => Reply::Message(passwords::authenticate(rpc, message).await?),
         Route::UserAdd => Reply::Message(passwords::add_user(rpc, message).await?),
         Route::ChangePassword => Reply::Message(passwords::change_password(rpc, message).await?),

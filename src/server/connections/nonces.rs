@@ -22,6 +22,10 @@ pub(crate) struct Confirmation {
     /// The member from which a request claims to come.
     pub(crate) member: u64,
     pub(crate) nonce: String,
+    /// Asks another member than the sender whether it recognizes the sender by this key. It is
+    /// empty for an unsigned request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
 }
 
 /// The nonces of this server's open requests.

@@ -2,9 +2,10 @@
 
 use norn_membership::Lineage;
 use norn_node::LINEAGE_FILE;
-use norn_storage::{Disk, DiskError, DiskOp, DiskRead, FileName, REMEDY};
+use norn_storage::{Disk, DiskError, DiskRead, FileName, REMEDY};
 
 use crate::log::Log;
+use crate::record_file;
 
 /// Maximum number of bytes that are read. The file holds little more than a list of members, so a
 /// longer file was not written by Norn.
@@ -38,19 +39,7 @@ pub(crate) fn read(disk: &impl DiskRead) -> Result<Lineage, DamagedLineage> {
 
 /// Replaces the lineage atomically. No batch may be in flight.
 pub(crate) fn write(disk: &mut impl Disk, lineage: &Lineage) -> Result<(), DiskError> {
-    let file = file();
-    let temporary = FileName::new(format!("{file}.tmp"));
-
-    let ops = [
-        DiskOp::MakeDir { dir: file.parent() },
-        DiskOp::Create { file: temporary.clone() },
-        DiskOp::Write { file: temporary.clone(), offset: 0, data: lineage.to_json().into() },
-        DiskOp::Sync { file: temporary.clone() },
-        DiskOp::Close { file: temporary.clone() },
-        DiskOp::Rename { from: temporary, to: file.clone() },
-        DiskOp::SyncDir { dir: file.parent() },
-    ];
-    ops.iter().try_for_each(|op| disk.execute(op))
+    record_file::replace(disk, file(), lineage.to_json().into())
 }
 
 /// Like [`write`], but only logs a full disk, which must not prevent a start.

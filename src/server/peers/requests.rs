@@ -11,6 +11,7 @@ use http::request::Builder;
 use http_body_util::Full;
 
 use super::Transport;
+use super::keys::SIGNATURE_HEADER;
 use crate::connections::dialer::{self, DialError};
 use crate::connections::nonces::{NONCE_HEADER, Nonce};
 use crate::platform::runtime::time;
@@ -40,7 +41,7 @@ impl Transport {
         body: Bytes,
         timeout: Duration,
     ) -> Result<(u16, Bytes), DialError> {
-        let (request, _nonce) = self.with_nonce(dialer::request("GET", url, path));
+        let (request, _nonce) = self.with_nonce(url, dialer::request("GET", url, path));
         let request = self.with_cluster_id(request, body)?;
 
         let exchange =
@@ -58,7 +59,7 @@ impl Transport {
         body: Bytes,
     ) -> Result<(u16, Bytes), DialError> {
         let request = dialer::request("POST", url, path).header(CONTENT_TYPE, content_type);
-        let (request, _nonce) = self.with_nonce(request);
+        let (request, _nonce) = self.with_nonce(url, request);
         let request = self.with_cluster_id(request, body)?;
 
         let response = self.pool.exchange(&self.dialer, url, request).await?;
@@ -103,11 +104,12 @@ impl Transport {
 
     /// Names this member as the sender of a request for data. It confirms that until the nonce is
     /// dropped.
-    fn with_nonce(&self, request: Builder) -> (Builder, Nonce) {
+    fn with_nonce(&self, url: &str, request: Builder) -> (Builder, Nonce) {
         let nonce = self.dialer.nonces.issue();
         let request = request
             .header("X-Server-From", format!("{:x}", self.id()))
-            .header(NONCE_HEADER, &nonce.text);
+            .header(NONCE_HEADER, &nonce.text)
+            .header(SIGNATURE_HEADER, self.keys.signature_for(url));
 
         (request, nonce)
     }

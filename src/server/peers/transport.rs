@@ -24,6 +24,7 @@ use super::codec::{ChunkedBuffer, Encoder, StreamKind};
 use super::database_claims::DatabaseClaims;
 use super::encounters::Encounters;
 use super::export_reader::ExportParts;
+use super::keys::PeerKeys;
 pub(crate) use super::local_member::LocalMember;
 use super::pool::ConnectionPool;
 use super::resumable::ACCEPTS_SEGMENTS;
@@ -159,6 +160,7 @@ impl Drop for Peer {
 pub(crate) struct Transport {
     pub metrics: NetworkMetrics,
     pub dialer: Dialer,
+    pub(crate) keys: PeerKeys,
     pub(super) pool: ConnectionPool,
     pub(crate) exports: Rc<ExportParts>,
     /// A permit for each snapshot that is being received.
@@ -172,7 +174,7 @@ pub(crate) struct Transport {
     id: Cell<u64>,
     cluster_id: Cell<u64>,
     /// The local member's peer URLs, sent to peers so that they can reach it.
-    urls: Vec<String>,
+    pub(crate) urls: Vec<String>,
     peers: RefCell<BTreeMap<u64, Peer>>,
     /// Members of the cluster being joined. Used until the local log contains the membership.
     remotes: RefCell<BTreeMap<u64, Vec<String>>>,
@@ -191,10 +193,11 @@ struct UnknownPeer {
 }
 
 impl Transport {
-    pub(crate) fn new(urls: Vec<String>, dialer: Dialer) -> Rc<Transport> {
+    pub(crate) fn new(urls: Vec<String>, dialer: Dialer, keys: PeerKeys) -> Rc<Transport> {
         Rc::new(Transport {
             metrics: NetworkMetrics::default(),
             dialer,
+            keys,
             pool: ConnectionPool::default(),
             exports: Rc::default(),
             snapshot_receptions: Semaphore::new(SNAPSHOT_RECEPTIONS_MAX),
@@ -360,6 +363,13 @@ impl Transport {
         let encoded = ChunkedBuffer::default();
         peer.writers.insert(kind, StreamWriter { parts, encoder, encoded, is_proved });
         Some(receiver)
+    }
+
+    /// The peers with an outgoing stream that may not lead to them.
+    pub(crate) fn unproved_peers(&self) -> Vec<u64> {
+        let is_unproved = |peer: &Peer| peer.writers.values().any(|writer| !writer.is_proved);
+
+        self.peers.borrow().iter().filter(|(_, peer)| is_unproved(peer)).map(|(id, _)| *id).collect()
     }
 
     /// Closes the outgoing streams that may not lead to their member.

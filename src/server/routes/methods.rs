@@ -21,6 +21,8 @@ pub(crate) enum Route {
     HealthWatch,
     Recipe(Recipe),
     Observe,
+    /// Unary, after a check that no member would be cut off.
+    AuthEnable,
     /// This and the next two carry passwords, which the node never sees.
     Authenticate,
     UserAdd,

@@ -39,7 +39,7 @@ pub(crate) const METHODS: &[GrpcMethod] = &[
     unary("etcdserverpb.Maintenance", "MoveLeader", Needs::Root, Route::Unary(Method::MoveLeader)),
     unary("etcdserverpb.Maintenance", "Downgrade", Needs::Root, Route::Downgrade),
     unary("etcdserverpb.Auth", "AuthStatus", Needs::Nothing, Route::Unary(Method::Auth(AuthCall::Status))),
-    unary("etcdserverpb.Auth", "AuthEnable", Needs::Root, Route::Unary(Method::Auth(AuthCall::Enable))),
+    unary("etcdserverpb.Auth", "AuthEnable", Needs::Root, Route::AuthEnable),
     unary("etcdserverpb.Auth", "AuthDisable", Needs::Root, Route::Unary(Method::Auth(AuthCall::Disable))),
     unary("etcdserverpb.Auth", "Authenticate", Needs::Password, Route::Authenticate),
     unary("etcdserverpb.Auth", "UserAdd", Needs::Root, Route::UserAdd),

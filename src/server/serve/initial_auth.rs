@@ -22,6 +22,7 @@ use crate::membership::root_password::{
     self, FLAG, PasswordFileError, Problem, parse_password, read_text,
 };
 use crate::platform::runtime::{task, time};
+use crate::senders;
 
 /// The name of the user, and of its role.
 const ROOT: &str = "root";
@@ -77,7 +78,7 @@ pub(super) async fn enable(
 
     // An empty store is at revision 1.
     let has_data = core.with_node(|node| node.store().current() > 1);
-    if !has_data || do_peers_agree(core, config, Unknown::Agrees).await {
+    if !has_data || may_enable(core, config, Unknown::Agrees).await {
         propose(core, &hashed).await;
         return Ok(());
     }
@@ -88,7 +89,7 @@ pub(super) async fn enable(
         while is_due(&core, &config) {
             time::sleep(AGREEMENT_INTERVAL).await;
 
-            if is_due(&core, &config) && do_peers_agree(&core, &config, Unknown::Objects).await {
+            if is_due(&core, &config) && may_enable(&core, &config, Unknown::Objects).await {
                 propose(&core, &hashed).await;
                 return;
             }
@@ -106,6 +107,16 @@ enum Unknown {
     /// It counts as lacking the flag. This applies once a member was found to lack it, so that an
     /// outage of that member does not enable authentication.
     Objects,
+}
+
+/// Whether all other members agree, and none would be cut off.
+async fn may_enable(core: &Core, config: &MemberConfig, unknown: Unknown) -> bool {
+    if let Err(refusal) = senders::check_before_auth(core).await {
+        core.log.warn("authentication stays off", &[("error", (&refusal.to_string()).into())]);
+        return false;
+    }
+
+    do_peers_agree(core, config, unknown).await
 }
 
 /// Whether all other members have the flag. A member that runs etcd lacks it, and `unknown` says

@@ -32,6 +32,7 @@ use crate::membership::discovery::DiscoveryError;
 use crate::membership::{self, discovery, initial_state, lineage, monitor};
 use crate::peer_api::version_limit;
 use crate::peers::Transport;
+use crate::peers::keys::PeerKeys;
 use crate::platform::disk::DiskMetrics;
 use crate::platform::runtime::disk::Disk;
 use crate::platform::runtime::sync::Notify;
@@ -307,6 +308,7 @@ impl Opening<'_> {
 
         let is_initialized = inspection.ids().is_some();
         let repair = inspection.repair_source();
+        let is_takeover = inspection.takes_over_from_etcd();
         log_start(&config, log, is_initialized);
 
         // A generated ID has never had another directory, so no peer needs to confirm that the
@@ -342,7 +344,14 @@ impl Opening<'_> {
         }
         log_identity(log, &node, is_initialized);
 
-        let transport = Transport::new(config.advertise_peer_urls.clone(), dialer);
+        // A full disk must not prevent a start. The keys are saved again with a peer's.
+        let mut keys = PeerKeys::read(&disk, &config.data_dir, base.peer_keys_file(), is_takeover);
+        match keys.file.save_at_start(&mut disk) {
+            Ok(()) | Err(DiskError::NoSpace { .. }) => {}
+            Err(error) => return Err(startup.with_directories(error).into()),
+        }
+
+        let transport = Transport::new(config.advertise_peer_urls.clone(), dialer, keys);
         transport.set_identity(node.id(), node.cluster_id(), &entry.remotes);
 
         let status = match applicant {

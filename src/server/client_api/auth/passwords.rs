@@ -16,6 +16,7 @@ use crate::event_loop::Core;
 use crate::jwt::Claims;
 use crate::membership::root_password::PASSWORD_BYTES_MAX;
 use crate::platform::runtime::{self, time};
+use crate::senders;
 
 /// Attempts to read a password. One failover seldom has more than two elections.
 const PASSWORD_READS_MAX: usize = 4;
@@ -23,6 +24,14 @@ const TOKEN_LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRS
 
 fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| Error::Malformed(error.to_string()).into())
+}
+
+/// Enables authentication, unless that would take a working member out of the cluster.
+pub(crate) async fn enable_auth(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
+    let checked = senders::check_before_auth(&rpc.core).await;
+    checked.map_err(|refusal| Status::new(Code::FailedPrecondition, refusal.to_string()))?;
+
+    Ok(rpc.call(Method::Auth(AuthCall::Enable), message).await?)
 }
 
 pub(crate) async fn add_user(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {

@@ -20,6 +20,7 @@ use crate::connections::dialer;
 use crate::connections::nonces::NONCE_HEADER;
 use crate::log::{Level, Value};
 use crate::peers::codec::{Decoder, StreamDecodeError, StreamKind};
+use crate::peers::keys::SIGNATURE_HEADER;
 use crate::platform::runtime::time::Instant;
 use crate::platform::runtime::{self, time};
 
@@ -64,6 +65,9 @@ impl<L: LocalMember> StreamReader<L> {
                         };
                         let text = "lost TCP streaming connection with remote peer";
                         self.log_stream(Level::Warn, text, Some(&error));
+                        if !runs_norn {
+                            self.transport.keys.on_stream_of_etcd_ended(self.peer);
+                        }
 
                         let urls = self.transport.registered_urls(self.peer);
                         urls_left = may_fail_over.then_some(urls.len());
@@ -138,6 +142,7 @@ impl<L: LocalMember> StreamReader<L> {
             .add_peer_headers(dialer::request("GET", url, &path))
             .header("X-Raft-To", format!("{:x}", self.peer))
             .header(NONCE_HEADER, &nonce.text)
+            .header(SIGNATURE_HEADER, self.transport.keys.signature_for(url))
             .body(Full::default())?;
 
         let result = time::timeout(READ_TIMEOUT, sender.send_request(request)).await?;
