@@ -125,6 +125,13 @@ pub enum DroppedProtection {
     )]
     NoTlsUrl { setting: &'static str, urls: &'static str },
     #[error(
+        "{setting} would have no effect, because no URL in --listen-peer-urls is https. Use an \
+         https URL, or remove the setting. To change a running cluster to TLS one member at a time, \
+         first list the future https URLs in --initial-cluster: the member may then have a \
+         certificate and a CA"
+    )]
+    NoPeerTlsUrl { setting: &'static str },
+    #[error(
         "{setting} would have no effect, because nobody is asked for a certificate. Set {ca_file}, \
          or remove the setting"
     )]

@@ -76,7 +76,11 @@ fn check_peers(config: &MemberConfig) -> Result<(), DroppedProtection> {
         PEER.demand(options).or(PEER.certificate(options))
     };
     if !has_tls_listener && let Some(setting) = setting {
-        return Err(DroppedProtection::NoTlsUrl { setting, urls: PEER.listen_urls });
+        return Err(if dials_tls {
+            DroppedProtection::NoTlsUrl { setting, urls: PEER.listen_urls }
+        } else {
+            DroppedProtection::NoPeerTlsUrl { setting }
+        });
     }
 
     let is_self_signed = options.is_auto && options.own.is_empty() && options.dialling.is_empty();

@@ -55,6 +55,7 @@ fn tls_settings_need_a_url_with_tls() {
         }
     }
 
+    assert_refused("--peer-cert-file=c", None, "list the future https URLs in --initial-cluster");
     assert_refused("--peer-auto-tls --listen-peer-urls=unixs://a:1", None, "no URL");
     let discovery = "--discovery-token=t --discovery-endpoints=http://a:1 --discovery-cacert=ca";
     assert_refused(discovery, None, "--discovery-cacert would have no effect");
@@ -241,7 +242,10 @@ fn misspelt_security_variable_is_refused() {
     // Kubernetes and start scripts set such variables.
     let others = "ETCD_PORT=1 ETCD_CLIENT_PORT=1 ETCD_CA_CERT=ca ETCD_CERT_DIR=a ETCD_PASSWORD=a";
     configure(others, None).unwrap();
-    configure(&format!("{CLIENT_TLS} --trusted-ca-file=ca ETCD_CA_FILE=ca"), None).unwrap();
+    configure(&format!("{CLIENT_TLS} --trusted-ca-file=ca ETCD_CA_FILE=other"), None).unwrap();
+    for of_client in ["ETCD_CLIENT_CERT_PATH=/cert", "ETCD_CLIENT_CA_FILE=/ca"] {
+        configure(of_client, None).unwrap();
+    }
 }
 
 #[test]

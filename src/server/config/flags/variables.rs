@@ -14,6 +14,10 @@ const ALLOW_NO_AUTH: &str = "ALLOW_NONE_AUTHENTICATION";
 /// With one of these, the start script of Bitnami's image enables authentication.
 const ROOT_PASSWORDS: &[&str] = &["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"];
 
+/// The words with which programs name the TLS files of their client, after `ETCD_CLIENT_`.
+const CLIENT_FILE_WORDS: &[&str] =
+    &["CA", "CACERT", "CERT", "CRT", "DIR", "FILE", "KEY", "PATH", "SSL", "TLS"];
+
 const FIELD: &str = "environment-variable";
 
 /// The variables of this process that concern the server, for [`parse_args`](super::parse_args).
@@ -41,6 +45,7 @@ pub(super) fn read(
     }
 
     let has_file = !values.text("config-file").is_empty();
+    let mut guesses = Vec::new();
     for (name, value) in variables {
         let setting = name.trim_start_matches(PREFIX).to_ascii_lowercase();
         if !has_file && let Some(advice) = removed_mode_advice(&setting, &value) {
@@ -61,12 +66,16 @@ pub(super) fn read(
             None if name.starts_with(PREFIX) => {
                 let meant = meant_security_setting(&name);
                 let spelling = name.clone();
-                values.unused.extend(meant.map(|flag| UnusedSetting { spelling, flag, value }));
+                guesses.extend(meant.map(|flag| UnusedSetting { spelling, flag, value }));
                 note_unrecognized(values, name);
             }
             None => {}
         }
     }
+
+    // If the setting is in use under its own name, the variable is another program's.
+    guesses.retain(|UnusedSetting { flag, .. }| value::is_same(flag, values.text(flag.name), flag.default));
+    values.unused.extend(guesses);
     Ok(())
 }
 
@@ -82,6 +91,11 @@ fn flag_of(variable: &str) -> Option<KnownFlag> {
 fn meant_security_setting(variable: &str) -> Option<&'static Flag> {
     let name = variable.strip_prefix(PREFIX)?;
     let name = name.strip_prefix("CFG_").unwrap_or(name);
+
+    let is_file_of_client = |words: &str| words.split('_').all(|word| CLIENT_FILE_WORDS.contains(&word));
+    if name.strip_prefix("CLIENT_").is_some_and(is_file_of_client) {
+        return None;
+    }
 
     find_misspelt(name).or_else(|| find_misspelt(name.strip_suffix("_FILE")?))
 }
