@@ -42,8 +42,6 @@ impl MemberDirs {
         capture_files(&self.wal(), &kept.join("wal"), copy_sparse)?;
         capture_files(&self.data_dir.join("member/snap"), &kept.join("snap"), link_or_copy)?;
 
-        self.capture_quarantine(&kept)?;
-
         // The start may install segments that the member received before it had the recorder.
         let member = self.data_dir.join("member");
         for name in received_store_names(&member) {
@@ -61,7 +59,6 @@ impl MemberDirs {
 
         let mut deferred = DeferredCopies { revisions: kept.join("rev"), files: Vec::new() };
         capture_changing_files(&self.wal(), &kept.join("wal"), &mut create_wal_stub)?;
-        self.capture_quarantine(&kept)?;
         for subdir in ["snap", "rev"] {
             let from = self.data_dir.join("member").join(subdir);
             capture_changing_files(&from, &kept.join(subdir), &mut |from, to| {
@@ -72,12 +69,6 @@ impl MemberDirs {
             })?;
         }
         Ok(deferred)
-    }
-
-    /// The node counts the replaced stores in quarantine as free space, so a replay needs their
-    /// names and lengths. Hard links would keep the space that their removal must free.
-    fn capture_quarantine(&self, kept: &Path) -> io::Result<()> {
-        create_empty_stubs(&self.data_dir.join("member/quarantine"), &kept.join("quarantine"))
     }
 
     /// Captures the `n`-th database received from another member.
@@ -240,25 +231,6 @@ fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
         at += count as u64;
     }
     to.set_len(len)
-}
-
-/// Recreates a tree with sparse files of the same lengths. Leaves out what cannot be read, as the
-/// node does, and what the member is just removing.
-fn create_empty_stubs(from: &Path, to: &Path) -> io::Result<()> {
-    let Ok(entries) = fs::read_dir(from) else { return Ok(()) };
-    create_private_dir(to)?;
-
-    for entry in entries.flatten() {
-        let Ok(metadata) = entry.metadata() else { continue };
-        let stub = to.join(entry.file_name());
-
-        if metadata.is_dir() {
-            create_empty_stubs(&entry.path(), &stub)?;
-        } else {
-            File::create(stub)?.set_len(metadata.len())?;
-        }
-    }
-    Ok(())
 }
 
 /// The length of the prefix of a WAL file that identifies its member.

@@ -11,7 +11,6 @@ pub(crate) mod history;
 pub(crate) mod import;
 pub(crate) mod received;
 pub(crate) mod replace;
-pub(crate) mod replaced_stores;
 pub(crate) mod segments;
 pub(crate) mod validation;
 

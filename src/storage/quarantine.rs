@@ -1,8 +1,8 @@
 //! Quarantine: files that are truncated or replaced are kept for the operator, within a bound.
 //!
 //! Entries of a quarantine directory are named `<number>-<original name>`, and the numbers ascend.
-//! A store that may have the last copy of some writes is named `<reason>-<number>-<name>`, and only
-//! the operator removes it.
+//! A store that may have the last copy of some writes is named `<reason>-<number>-<name>` or
+//! `<number>-replaced-rev`, and only the operator removes it.
 //! Copies of WAL segments stay beside the WAL, which may be on another file system. They end in
 //! `.broken`, as in etcd.
 
@@ -17,6 +17,9 @@ pub(crate) const BYTES_MAX: u64 = 1 << 30;
 pub(crate) const ENTRIES_MAX: usize = 32;
 /// Maximum number of WAL segment copies. Each has up to 64 MB, on a disk that may be small.
 pub(crate) const WAL_COPIES_MAX: usize = 4;
+
+/// The name of a store that a snapshot has replaced, which no limit applies to.
+pub const REPLACED_STORE: &str = "replaced-rev";
 
 const COPY_CHUNK_BYTES: Knob<usize> = Knob::new(1 << 20, 500..=4_000);
 
@@ -41,7 +44,8 @@ pub fn reserve(
 
     // From the newest entry backwards, everything beyond a limit is removed.
     let mut bytes = 0;
-    for (newer_entries, (_, name)) in entries.iter().rev().enumerate() {
+    let limited = entries.iter().filter(|(_, name)| !name.ends_with(REPLACED_STORE));
+    for (newer_entries, (_, name)) in limited.rev().enumerate() {
         let mut removals = Vec::new();
         bytes += emit_removal(disk, &dir.join(name), &mut removals)?;
         if bytes > BYTES_MAX || newer_entries + 1 >= ENTRIES_MAX {
@@ -171,7 +175,7 @@ fn copy_bytes(
 }
 
 /// Emits the removal of a file, or of a directory with its content. Returns their size in bytes.
-pub fn emit_removal(
+fn emit_removal(
     disk: &dyn DiskRead,
     file: &FileName,
     ops: &mut Vec<DiskOp>,
@@ -239,12 +243,15 @@ mod tests {
             create(&mut disk, &rev.join("segment"), len);
             (keep(&mut disk, &dir, &rev, |number| format!("kept-{number}")).unwrap(), len)
         });
+        create(&mut disk, &rev.join("segment"), BYTES_MAX + 1);
+        let replaced = move_into_as(&mut disk, &dir, &rev, REPLACED_STORE).unwrap();
+
         for _ in 0..=ENTRIES_MAX {
             create(&mut disk, &rev.join("segment"), 1);
             move_into(&mut disk, &dir, &rev).unwrap();
         }
 
-        for (store, len) in kept {
+        for (store, len) in kept.into_iter().chain([(replaced, BYTES_MAX + 1)]) {
             assert_eq!(disk.len(&store.join("segment")), Ok(Some(len)));
         }
     }

@@ -18,8 +18,7 @@ use crate::error::boot::BootError;
 use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::continuity::{CONTRADICTED, UNPROVEN, Verdict};
 use crate::snapshot::import::{execute_ops, import};
-use crate::snapshot::replace::{clear_leftovers, keep_contradicted_store, remove_store};
-use crate::snapshot::replaced_stores;
+use crate::snapshot::replace::{clear_leftovers, keep_contradicted_store, keep_unproven_store, remove_store};
 use crate::state::restored::RestoredState;
 
 const IMPORTED_NOTE: &str = "imported etcd's database; the old file can be removed";
@@ -189,9 +188,8 @@ impl BootFiles<'_> {
     fn replace_by_snapshot(&mut self, verdict: &Verdict) -> Result<(), BootError> {
         let config = self.config;
 
-        if matches!(verdict, Verdict::Unproven)
-            && let Some(to) = replaced_stores::keep(self.disk, config)?
-        {
+        if matches!(verdict, Verdict::Unproven) {
+            let to = keep_unproven_store(self.disk, config)?;
             self.note_quarantine(&config.rev_dir, &to, UNPROVEN);
             return Ok(());
         }

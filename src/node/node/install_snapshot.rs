@@ -5,8 +5,8 @@ use norn_storage::Disk;
 use super::Node;
 use crate::error::boot::BootError;
 use crate::input::NodeEvent;
-use crate::log::writes::{BulkPart, PendingInstall};
-use crate::snapshot::{replace, replaced_stores};
+use crate::log::writes::PendingInstall;
+use crate::snapshot::replace;
 use crate::state::terms::Terms;
 
 impl Node {
@@ -31,28 +31,12 @@ impl Node {
         }
     }
 
-    /// Takes a measurement of the disk. Replaced stores count as free, because they give way.
+    /// Takes a measurement of the disk.
     pub(super) fn on_free_space(&mut self, free: u64) {
         let Node { turn, log, state, health, tasks, .. } = self;
 
-        let mut stores = Vec::new();
-        if !health.space.lacks_replaced_stores
-            && let Ok(listed) = replaced_stores::list(state.backend.reader(), &turn.config)
-        {
-            health.space.lacks_replaced_stores = listed.is_empty();
-            stores = listed;
-        }
-
-        let available = free.saturating_add(replaced_stores::total_bytes(&stores));
         tasks.reclaim.set_free_space(state, free);
-        health.space.on_free_space(turn, log, state, available);
-
-        if let Some(store) = replaced_stores::first_to_remove(stores, free) {
-            turn.warn(replaced_stores::REMOVAL_NOTE, vec![("dir", store.dir.to_string())]);
-
-            log.work.next_bulk.ops().extend(store.removal);
-            log.work.next_bulk.end_part(BulkPart::Other);
-        }
+        health.space.on_free_space(turn, log, state, free);
     }
 
     /// Swaps in the snapshot's state, resets the subsystems that used the old state, and lets raft
@@ -83,7 +67,6 @@ impl Node {
         membership.serve_clients(turn, state);
 
         self.health.is_contradicted = false;
-        self.health.space.lacks_replaced_stores = false;
         self.watchers.reset();
         let header = state.header();
         self.watchers.end_revoked(&mut state.auth, &header);

@@ -13,12 +13,11 @@ use norn_storage::bbolt::{BoltReader, FileSource, PageSource};
 use norn_storage::revlog::{
     AppendId, Batch, RevisionLog, RevisionRecord, SegmentList, Table, TableRecord,
 };
-use norn_storage::{Disk, DiskOp, DiskReader, FileName};
+use norn_storage::{Disk, DiskOp, DiskRead as _, DiskReader, FileName};
 
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::members::recorded::{Note, RecordedMembership, stored_members};
-use crate::snapshot::replaced_stores::{REMOVAL_NOTE, ReclaimingDisk};
 use crate::snapshot::segments::ReceivedSegments;
 use crate::snapshot::validation::{
     DatabaseSummary, InvalidRecord, check_revision, check_row, is_valid_number,
@@ -213,7 +212,7 @@ impl Import {
 
 /// Creates the revision log from the database `file`, or from the segments that it lists. Blocks
 /// until that is done. `recorded` is the membership in the raft log, and corrects a database. The
-/// notes describe the corrections, and what had to make room.
+/// notes describe the corrections.
 pub(crate) fn import(
     disk: &mut dyn Disk,
     reader: &DiskReader,
@@ -221,12 +220,18 @@ pub(crate) fn import(
     file: &FileName,
     recorded: &RecordedMembership,
 ) -> Result<(RevisionLog, Vec<Note>), BootError> {
-    let mut disk = ReclaimingDisk { disk, config, removed: Vec::new() };
-    let (log, mut notes) = create_log(&mut disk, reader, config, file, recorded)?;
+    create_log(disk, reader, config, file, recorded).map_err(|BootError(error)| {
+        let quarantine = config.quarantine_dir();
+        if reader.list(&quarantine).unwrap_or_default().is_empty() {
+            return BootError(error);
+        }
 
-    let note_removal = |dir: &FileName| (REMOVAL_NOTE, vec![("dir", dir.to_string())]);
-    notes.extend(disk.removed.iter().map(note_removal));
-    Ok((log, notes))
+        BootError(format!(
+            "{error}. If the disk is full, move {quarantine} to another one, and start the member \
+             again. Delete it only if no other member was rolled back: it may have the last copy \
+             of some writes"
+        ))
+    })
 }
 
 fn create_log(

@@ -15,7 +15,7 @@
 //!
 //! If the disk has no space for both states, the old one is removed first, and the member is
 //! blocked until the new one is ready. A state that the snapshot contradicts is never removed, but
-//! moved to quarantine. So is one that it does not provably continue, if there is space.
+//! moved to quarantine. So is one that it does not provably continue.
 
 use norn_knobs::sometimes;
 use norn_mvcc::Revision;
@@ -34,7 +34,6 @@ use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::Snapshots;
 use crate::snapshot::continuity::{CONTRADICTED, Continuity, UNPROVEN, Verdict};
 use crate::snapshot::import::{Import, execute_ops, import};
-use crate::snapshot::replaced_stores;
 use crate::snapshot::segments::ReceivedSegments;
 use crate::state::restored::{KeyLoader, RestoredState};
 use crate::state::terms::Terms;
@@ -290,9 +289,7 @@ impl Snapshots {
 
         let kept = match verdict {
             Verdict::Contradicted(reason) => Some((keep_contradicted_store(disk, config)?, reason)),
-            Verdict::Unproven => {
-                replaced_stores::keep(disk, config)?.map(|to| (to, UNPROVEN.to_owned()))
-            }
+            Verdict::Unproven => Some((keep_unproven_store(disk, config)?, UNPROVEN.to_owned())),
             Verdict::Continued => None,
         };
 
@@ -435,4 +432,16 @@ pub(crate) fn keep_contradicted_store(
 
     let name = |number| format!("contradicted-{number}-rev");
     quarantine::keep(disk, &config.quarantine_dir(), &config.rev_dir, name)
+}
+
+/// Moves a store into quarantine for good that a snapshot may not continue, and returns its new
+/// name. Without the marker, a recovery would take it for an earlier state of the other side.
+pub(crate) fn keep_unproven_store(
+    disk: &mut dyn Disk,
+    config: &Config,
+) -> Result<FileName, DiskError> {
+    write_marker(disk, config.replaced_marker(), "")?;
+
+    let dir = config.quarantine_dir();
+    quarantine::move_into_as(disk, &dir, &config.rev_dir, quarantine::REPLACED_STORE)
 }

@@ -27,8 +27,6 @@ pub(crate) struct SpaceMonitor {
     is_out: bool,
     is_low: bool,
     pub(crate) copies_on_write: bool,
-    /// Whether the quarantine is known to have no store that could give way.
-    pub(crate) lacks_replaced_stores: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
