@@ -213,6 +213,15 @@ impl Inspection {
             && self.log_origin() != Some(LogOrigin::Restore)
     }
 
+    /// Whether the start replaces the store with a copy of a peer's.
+    pub fn copies_peer(&self) -> bool {
+        matches!(
+            self.plan,
+            BootPlan::SkipToFetched
+                | BootPlan::Resume { source: StateSource::Received | StateSource::Fetched, .. }
+        )
+    }
+
     /// Starts the node. The files must not have changed since the inspection.
     ///
     /// # Errors

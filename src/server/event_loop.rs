@@ -28,6 +28,7 @@ mod node_events;
 mod observers;
 mod outputs;
 pub(crate) mod pending_calls;
+pub(crate) mod provenance;
 mod repairs;
 mod responder;
 mod turn;
@@ -90,6 +91,7 @@ pub(crate) struct OpenedNode {
     /// The node's time 0.
     pub(crate) started: Instant,
     pub(crate) disk_metrics: Arc<DiskMetrics>,
+    pub(crate) provenance: provenance::Provenance,
 }
 
 /// A running member: its event loop, and the parts around it.
@@ -145,7 +147,7 @@ impl Core {
         config: &MemberConfig,
         status: Rc<WaitStatus>,
     ) -> Rc<Core> {
-        let OpenedNode { host, wake, started, disk_metrics } = opened;
+        let OpenedNode { host, wake, started, disk_metrics, provenance } = opened;
 
         let slow_log = SlowLog::new(Rc::clone(&log), config);
         let slow_reads = SlowReads::new(slow_log.threshold());
@@ -173,7 +175,7 @@ impl Core {
             membership: Membership::new(config, status),
             data_dir: config.data_dir.clone(),
             segment_directories: SegmentDirectories::new(&config.data_dir),
-            repairs: Repairs::new(Arc::clone(&disk_metrics)),
+            repairs: Repairs::new(provenance, Arc::clone(&disk_metrics)),
             log,
             observers,
             disk_metrics,
@@ -278,6 +280,10 @@ impl LocalMember for Core {
 
     fn has_left_term(&self, term: norn_raft::Term) -> bool {
         self.with_node(|node| node.raft().term() > term)
+    }
+
+    async fn prepare_to_send_store(&self) -> bool {
+        provenance::prepare_to_send(self).await
     }
 
     fn mark_removed(&self) {

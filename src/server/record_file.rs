@@ -34,7 +34,8 @@ impl<T: Serialize + DeserializeOwned> RecordFile<T> {
         initial: impl FnOnce(bool) -> T,
     ) -> RecordFile<T> {
         let len = disk.len(&file).ok().flatten();
-        let read = len.and_then(|len| disk.read_at(&file, 0, len.min(FILE_BYTES_MAX) as usize).ok());
+        let read =
+            len.and_then(|len| disk.read_at(&file, 0, len.min(FILE_BYTES_MAX) as usize).ok());
         let saved = read.unwrap_or_default();
 
         let value = serde_json::from_slice(&saved).unwrap_or_else(|_| initial(len.is_some()));

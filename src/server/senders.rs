@@ -127,7 +127,7 @@ pub(crate) async fn check_stream(
         Answer::Confirmed => by_key,
         Answer::Denied => return Err(Refusal::Denied),
         Answer::Unsupported => return Ok(Grounds::Proved),
-        Answer::Silent if is_credible(core, from, key).await => {
+        Answer::Silent if is_known || is_credible(core, from, key).await => {
             sometimes!(
                 "a member that cannot be dialled gets a protected stream",
                 core.is_protected()
@@ -291,7 +291,8 @@ async fn ask(core: &Core, url: &str, confirmation: &Confirmation) -> Answer {
 /// Whether one of these URLs leads to this process.
 pub(crate) async fn is_reached_at(core: &Core, urls: &[String]) -> bool {
     let nonce = core.transport.dialer.nonces.issue();
-    let confirmation = Confirmation { member: core.transport.id(), nonce: nonce.text.clone(), key: None };
+    let confirmation =
+        Confirmation { member: core.transport.id(), nonce: nonce.text.clone(), key: None };
 
     for url in urls {
         if ask(core, url, &confirmation).await == Answer::Confirmed {

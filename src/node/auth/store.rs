@@ -123,14 +123,20 @@ impl AuthStore {
         }
     }
 
-    /// A checksum of what the users and roles mean. Their stored bytes may differ between members,
-    /// because versions of etcd have encoded the absence of options differently.
+    /// A checksum of which users have which roles, and of what those permit. Every version of etcd
+    /// has derived that from the log alone. That is not so for the salts of passwords, the encoding
+    /// of options, the order of permissions with one key, or the auth revision.
     pub(crate) fn checksum(&self) -> u32 {
-        let users = self.users.values().map(|user| {
-            let options = Some(UserAddOptions { no_password: has_no_password(user) });
-            User { options, ..user.clone() }.encode_length_delimited_to_vec()
+        let users = self.users.values().map(|User { name, roles, .. }| {
+            let user = User { name: name.clone(), roles: roles.clone(), ..User::default() };
+            user.encode_length_delimited_to_vec()
         });
-        let roles = self.roles.values().map(Role::encode_length_delimited_to_vec);
+        let roles = self.roles.values().map(|role| {
+            let mut role = role.clone();
+            role.key_permission.sort_by_cached_key(|permission| permission.encode_to_vec());
+            role.key_permission.dedup();
+            role.encode_length_delimited_to_vec()
+        });
 
         users.chain(roles).fold(0, |checksum, row| crc32c::crc32c_append(checksum, &row))
     }

@@ -6,8 +6,8 @@ use norn_words::TEMPORARY_INFIX;
 
 use crate::config::Config;
 use crate::config::layout::{
-    EXPORT_PREFIX, IMPORTED_MARKER, LINEAGE_FILE, PEER_KEYS_FILE, TAKEN_OVER_DB_PREFIX,
-    UNUSED_DB_PREFIX,
+    EXPORT_PREFIX, IMPORTED_MARKER, LINEAGE_FILE, PEER_KEYS_FILE, PROVENANCE_FILE,
+    TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX,
 };
 
 /// Begins the names of the markers that the entry point of a container image keeps in `member`.
@@ -177,6 +177,7 @@ pub(super) fn find_unknown(
             || name.starts_with(UNUSED_DB_PREFIX);
         is_database
             || name.starts_with(PEER_KEYS_FILE)
+            || name.starts_with(PROVENANCE_FILE)
             || ends(name, &[".snap", ".snap.db", ".broken"])
     })?;
 

@@ -18,7 +18,9 @@ use crate::error::boot::BootError;
 use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::continuity::{CONTRADICTED, UNPROVEN, Verdict};
 use crate::snapshot::import::{execute_ops, import};
-use crate::snapshot::replace::{clear_leftovers, keep_contradicted_store, keep_unproven_store, remove_store};
+use crate::snapshot::replace::{
+    clear_leftovers, keep_contradicted_store, keep_unproven_store, remove_store,
+};
 use crate::state::restored::RestoredState;
 
 const IMPORTED_NOTE: &str = "imported etcd's database; the old file can be removed";

@@ -17,6 +17,8 @@ pub(crate) const IMPORTED_MARKER: &str = "norn-imported";
 
 /// Name of [`Config::peer_keys_file`].
 pub(crate) const PEER_KEYS_FILE: &str = "peer-keys.json";
+/// Name of [`Config::provenance_file`].
+pub(crate) const PROVENANCE_FILE: &str = "provenance.json";
 
 /// The beginning of the name of an exported database. The rest is a number that is not reused.
 pub(crate) const EXPORT_PREFIX: &str = "tmp-export-";
@@ -34,6 +36,11 @@ impl Config {
     /// first start, so it also shows that the directory was used.
     pub fn peer_keys_file(&self) -> FileName {
         self.snap_dir.join(PEER_KEYS_FILE)
+    }
+
+    /// The file in which the host records where the store comes from.
+    pub fn provenance_file(&self) -> FileName {
+        self.snap_dir.join(PROVENANCE_FILE)
     }
 
     /// The file into which the host puts a peer's database when

@@ -177,6 +177,11 @@ impl Node {
     fn respond_or_wait(&mut self, call_id: CallId, response: Result<Dispatch, Error>) {
         let Node { turn, log, state, calls, reads, health, .. } = self;
         match response {
+            // A member that serves no client still needs a barrier to compare its data, and to give
+            // a snapshot of it.
+            Ok(Dispatch::ReadIndex(ReadKind::Barrier)) => {
+                reads.add(PendingRead::new(turn, call_id, ReadKind::Barrier));
+            }
             Ok(Dispatch::Propose(_) | Dispatch::ReadIndex(_)) if !health.serves_clients(turn) => {
                 turn.fail_call(call_id, Error::TimeoutWaitAppliedIndex);
             }

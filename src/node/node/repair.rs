@@ -116,7 +116,7 @@ impl Node {
         }
     }
 
-    /// A checksum of the users and the roles. Members at one auth revision have the same.
+    /// A checksum of the users and the roles. Members at one entry have the same.
     pub fn auth_checksum(&self) -> u32 {
         self.state.auth.checksum()
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use norn_node::Error;
 
+use super::provenance::Provenance;
 use crate::platform::runtime::sync::{Mutex, Notify, Semaphore};
 use crate::telemetry::metrics::DiskMetrics;
 
@@ -27,11 +28,12 @@ pub(crate) struct Repairs {
     pub(crate) starts_over: Cell<bool>,
     /// Members whose data differed from this member's when they were last compared.
     pub(crate) hash_mismatches: Cell<usize>,
+    pub(crate) provenance: Provenance,
     disk_metrics: Arc<DiskMetrics>,
 }
 
 impl Repairs {
-    pub(super) fn new(disk_metrics: Arc<DiskMetrics>) -> Repairs {
+    pub(super) fn new(provenance: Provenance, disk_metrics: Arc<DiskMetrics>) -> Repairs {
         Repairs {
             scrubbing: Mutex::new(()),
             scrub_requests: Semaphore::new(SCRUB_REQUESTS_MAX),
@@ -40,6 +42,7 @@ impl Repairs {
             scrub_now: Notify::new(),
             starts_over: Cell::new(false),
             hash_mismatches: Cell::new(0),
+            provenance,
             disk_metrics,
         }
     }

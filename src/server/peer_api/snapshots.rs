@@ -178,9 +178,10 @@ impl Reception {
         let metrics = &core.transport.metrics;
         let began = Instant::now();
         metrics.snapshot_receive_started(from);
-        let saved = match content {
-            Content::Database => self.save_database().await,
-            Content::Segments(id, start) => self.save_segments(id, start).await,
+        let saved = match (core.repairs.provenance.record_copy().await, content) {
+            (Err(error), _) => Err(SaveError::Failed(error)),
+            (Ok(()), Content::Database) => self.save_database().await,
+            (Ok(()), Content::Segments(id, start)) => self.save_segments(id, start).await,
         };
         metrics.snapshot_received(from, began.elapsed(), saved.is_ok());
 

@@ -106,7 +106,12 @@ impl PeerKeys {
 
     /// Records how a peer is recognized from now on, and forgets those that have left the cluster.
     /// With `None`, the peer signs nothing, and is no hidden etcd.
-    pub(crate) fn record(&self, peer: u64, how: Option<Recognition>, is_removed: impl Fn(u64) -> bool) {
+    pub(crate) fn record(
+        &self,
+        peer: u64,
+        how: Option<Recognition>,
+        is_removed: impl Fn(u64) -> bool,
+    ) {
         let is_key_kept = how.is_none() && self.has_key_of(peer);
         self.etcd_seen_at.borrow_mut().remove(&peer);
 

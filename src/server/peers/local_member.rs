@@ -22,6 +22,10 @@ pub(crate) trait LocalMember {
     fn has_left_term(&self, _term: Term) -> bool {
         false
     }
+    /// Waits until the store may be sent to a peer. Returns false if it must not be.
+    async fn prepare_to_send_store(&self) -> bool {
+        true
+    }
     /// Records that a peer reported this member as removed from the cluster.
     fn mark_removed(&self);
 }

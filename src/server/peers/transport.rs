@@ -369,7 +369,12 @@ impl Transport {
     pub(crate) fn unproved_peers(&self) -> Vec<u64> {
         let is_unproved = |peer: &Peer| peer.writers.values().any(|writer| !writer.is_proved);
 
-        self.peers.borrow().iter().filter(|(_, peer)| is_unproved(peer)).map(|(id, _)| *id).collect()
+        self.peers
+            .borrow()
+            .iter()
+            .filter(|(_, peer)| is_unproved(peer))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Closes the outgoing streams that may not lead to their member.

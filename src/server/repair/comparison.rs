@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{Method, quorum};
+use norn_knobs::sometimes;
+use norn_node::{Member, Method, Node, quorum};
 
 use super::data_hash::{self, DataHash, HashVerdict, Summary};
 use crate::event_loop::Core;
@@ -22,16 +23,20 @@ pub(super) struct Peer {
     is_voter: bool,
 }
 
-/// The connected members that compute the same hash. The leader comes first.
+/// The other members that may compute the same hash. A version is not known right after a start.
+pub(super) fn comparable_members(node: &Node) -> impl Iterator<Item = &Member> {
+    node.members().iter().filter(|member| {
+        member.id != node.id()
+            && member.is_started()
+            && node.version_of(member.id).is_none_or(|version| version >= SAME_HASH_SINCE)
+    })
+}
+
+/// The [comparable members](comparable_members) that are connected. The leader comes first.
 pub(super) fn comparable_peers(core: &Core) -> Vec<Peer> {
     core.with_node(|node| {
-        let others = node.members().iter().filter(|member| member.id != node.id());
-        let eligible = others.filter(|member| {
-            node.active_since(member.id).is_some()
-                && node.version_of(member.id) >= Some(SAME_HASH_SINCE)
-        });
-
-        let mut peers: Vec<Peer> = eligible
+        let mut peers: Vec<Peer> = comparable_members(node)
+            .filter(|member| node.active_since(member.id).is_some())
             .map(|member| Peer {
                 id: member.id,
                 urls: member.peer_urls.clone(),
@@ -60,18 +65,13 @@ enum Difference {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Users {
-    revision: u64,
     is_enabled: bool,
     checksum: u32,
 }
 
 impl Users {
     fn of(summary: &Summary) -> Users {
-        Users {
-            revision: summary.auth_revision,
-            is_enabled: summary.is_auth_enabled,
-            checksum: summary.auth_checksum,
-        }
+        Users { is_enabled: summary.is_auth_enabled, checksum: summary.auth_checksum }
     }
 }
 
@@ -85,7 +85,8 @@ enum Finding {
 
 #[derive(Clone, Copy, Debug)]
 struct Opinion {
-    is_voter: bool,
+    /// Whether the peer is a voter whose store is not a copy of another's.
+    is_witness: bool,
     /// `None` if the peer agrees.
     difference: Option<Difference>,
 }
@@ -113,7 +114,7 @@ impl Comparison {
         let voters_with = |difference: Option<Difference>| -> Vec<u64> {
             let opinions = self.opinions.iter();
             opinions
-                .filter(|(_, opinion)| opinion.is_voter && opinion.difference == difference)
+                .filter(|(_, opinion)| opinion.is_witness && opinion.difference == difference)
                 .map(|(id, _)| *id)
                 .collect()
         };
@@ -132,18 +133,35 @@ impl Comparison {
         }
     }
 
+    /// Whether every other member that has data was compared, and agrees.
+    pub(super) fn is_unanimous(&self, node: &Node) -> bool {
+        let others = node.members().iter().filter(|member| member.id != node.id());
+        let agrees =
+            |id| self.opinions.get(&id).is_some_and(|opinion| opinion.difference.is_none());
+
+        others.filter(|member| member.is_started()).all(|member| agrees(member.id))
+    }
+
     /// Each peer that was compared, and whether it differs.
     pub(super) fn results(&self) -> impl Iterator<Item = (u64, bool)> {
         self.opinions.iter().map(|(id, opinion)| (*id, opinion.difference.is_some()))
     }
 }
 
-/// Compares the data up to the revision of `start`. A follower stops once it is confirmed. The
-/// leader asks all peers, and so reports those that run etcd, and make no comparison of their own.
+/// Whether a comparison goes on once this member is confirmed. The leader reports the peers that
+/// run etcd, and make no comparison of their own. A copy needs the agreement of all.
+pub(super) fn asks_all(core: &Core) -> bool {
+    core.with_node(Node::is_leader) || core.repairs.provenance.is_copy()
+}
+
+/// Compares the data up to the revision of `start`.
 pub(super) async fn compare(core: &Core, peers: &[Peer], start: &Summary) -> Comparison {
     let (voters, is_voter, bytes) = core
         .with_node(|node| (node.members().voters().count(), !node.is_learner(), node.db_bytes().1));
     let timeout = HASH_TIMEOUT + Duration::from_secs(bytes / HASHED_BYTES_PER_SECOND);
+
+    // A member that has stopped was contradicted by witnesses, and must not stay idle for good.
+    let counts_copies = core.with_node(Node::is_contradicted);
 
     let mut comparison = Comparison { opinions: BTreeMap::new(), voters, is_voter };
     let mut own: Option<DataHash> = None;
@@ -156,20 +174,28 @@ pub(super) async fn compare(core: &Core, peers: &[Peer], start: &Summary) -> Com
             Err(data_hash::FetchHashError::Refused { .. }) => fetch(0).await,
             fetched => fetched,
         };
-        let Ok(theirs) = fetched else { continue };
+        let Some(theirs) = fetched.ok().filter(|theirs| !theirs.is_old) else { continue };
 
         // This brings the member at least as far as the peer was.
         let _ = core.call(Method::Barrier, Bytes::new()).await;
         let now = Summary::of(core);
 
-        // Later peers are asked for the same revision, so that they can be compared with each
-        // other.
         if own.is_none_or(|own| own.revision != theirs.revision) {
             own = data_hash::local_hash(core, uncached(core, theirs.revision)).await.ok();
-            revision = own.map_or(revision, |own| own.revision);
         }
 
-        let of_keys = own.map_or(Finding::Unknown, |own| compare_keys(&own, &theirs));
+        let of_keys = match own.map_or(Finding::Unknown, |own| compare_keys(&own, &theirs)) {
+            // A peer that lags says nothing about the later revisions.
+            Finding::Same if theirs.revision < start.revision => Finding::Unknown,
+            finding => finding,
+        };
+
+        // Later peers are asked for the same revision, so that they can be compared with each
+        // other.
+        if of_keys != Finding::Unknown {
+            revision = theirs.revision;
+        }
+
         let of_summary =
             theirs.summary.map_or(Finding::Same, |theirs| compare_summaries(start, &now, &theirs));
         let difference = match (of_keys, of_summary) {
@@ -183,8 +209,15 @@ pub(super) async fn compare(core: &Core, peers: &[Peer], start: &Summary) -> Com
             log_difference(core, peer.id, &difference);
         }
 
-        comparison.opinions.insert(peer.id, Opinion { is_voter: peer.is_voter, difference });
-        if comparison.verdict() == Verdict::Confirmed && !core.with_node(|node| node.is_leader()) {
+        let is_copy = theirs.summary.is_some_and(|summary| summary.is_copy);
+        let is_witness = peer.is_voter && (counts_copies || !is_copy);
+        sometimes!(
+            "a peer that differs has only a copy of a store",
+            is_copy && difference.is_some()
+        );
+
+        comparison.opinions.insert(peer.id, Opinion { is_witness, difference });
+        if comparison.verdict() == Verdict::Confirmed && !asks_all(core) {
             break;
         }
     }
@@ -219,10 +252,9 @@ fn compare_summaries(before: &Summary, after: &Summary, theirs: &Summary) -> Fin
     let users = Users::of(theirs);
 
     let is_between = (before.applied..=after.applied).contains(&theirs.applied);
-    let must_be_equal = is_between && Users::of(before) == own;
-    let has_other_checksum = users.revision == own.revision && users.checksum != own.checksum;
+    let is_unchanged = Users::of(before) == own && before.auth_revision == after.auth_revision;
 
-    if users != own && (must_be_equal || has_other_checksum) {
+    if users != own && is_between && is_unchanged {
         Finding::Differs(Difference::Users(users))
     } else if theirs.applied == after.applied && theirs.revision != after.revision {
         Finding::Differs(Difference::Revision {
@@ -239,7 +271,9 @@ fn compare_summaries(before: &Summary, after: &Summary, theirs: &Summary) -> Fin
 fn log_difference(core: &Core, peer: u64, difference: &Difference) {
     let (subject, revision) = match *difference {
         Difference::Keys { revision, .. } => ("the keys", revision),
-        Difference::Users(users) => ("the users and roles", users.revision.cast_signed()),
+        Difference::Users(_) => {
+            ("the users and roles", core.with_node(Node::auth_revision).cast_signed())
+        }
         Difference::Revision { revision, .. } => ("the revisions after one log entry", revision),
     };
 
@@ -262,7 +296,7 @@ mod tests {
     /// `hashes` are those of the other voters that have responded. This member's is 0.
     fn verdict(voters: usize, hashes: &[u32]) -> Verdict {
         let opinion = |hash: u32| Opinion {
-            is_voter: true,
+            is_witness: true,
             difference: (hash != 0).then_some(Difference::Keys { revision: 7, hash }),
         };
         let opinions = (1..).zip(hashes).map(|(id, hash)| (id, opinion(*hash))).collect();
@@ -284,17 +318,21 @@ mod tests {
 
     #[test]
     fn missed_change_of_users_is_found_at_another_entry() {
-        let at = |applied, auth_revision| Summary {
+        let at = |applied, auth_checksum| Summary {
             applied,
             revision: applied.cast_signed(),
             is_auth_enabled: true,
-            auth_revision,
-            auth_checksum: 0,
+            auth_revision: u64::from(auth_checksum),
+            auth_checksum,
+            is_copy: false,
         };
         let differs = Finding::Differs(Difference::Users(Users::of(&at(15, 4))));
 
         assert_eq!(compare_summaries(&at(10, 3), &at(20, 3), &at(15, 4)), differs);
         assert_eq!(compare_summaries(&at(10, 3), &at(20, 3), &at(15, 3)), Finding::Same);
+
+        let counted_differently = Summary { auth_revision: 9, ..at(15, 3) };
+        assert_eq!(compare_summaries(&at(10, 3), &at(20, 3), &counted_differently), Finding::Same);
 
         // The change may lie between the two members' entries.
         assert_eq!(compare_summaries(&at(10, 3), &at(20, 5), &at(15, 4)), Finding::Unknown);

@@ -4,14 +4,19 @@
 //! is intact and the cluster may need it. It restarts only with a peer's snapshot on its disk, and
 //! only while the others are a quorum without it. That start quarantines the old store.
 
-use norn_node::NodeInput;
+use std::time::Duration;
+
+use norn_node::{Node, NodeInput};
 
 use super::rebuild;
 use crate::event_loop::Core;
+use crate::platform::runtime::time;
 
 /// Maximum number of stores that one process replaces for a contradiction. If its data diverges
 /// again and again, another snapshot does not help, and each old store stays on the disk.
 const REBUILDS_MAX: u64 = 3;
+/// Interval at which a member checks whether its node has taken an input.
+const TURN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
@@ -27,12 +32,16 @@ enum Obstacle {
     NoQuorum,
 }
 
-pub(super) fn stop_serving(core: &Core, majority: &[u64]) {
+/// Completes once the node refuses clients.
+pub(super) async fn stop_serving(core: &Core, majority: &[u64]) {
     let ids: Vec<String> = majority.iter().map(|id| format!("{id:x}")).collect();
     let text = "a majority contradicts this member's data; serving no clients until it is repaired";
     core.log.error(text, &[("majority", ids.as_slice().into())]);
 
     core.enqueue(NodeInput::Contradicted(true));
+    while !core.with_node(Node::is_contradicted) {
+        time::sleep(TURN_POLL_INTERVAL).await;
+    }
 }
 
 pub(super) fn resume_serving(core: &Core) {

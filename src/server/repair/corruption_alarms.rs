@@ -194,6 +194,7 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
     for stored in hashes {
         let revision = stored.hash_revision;
         let own = DataHash {
+            is_old: false,
             summary: None,
             hash: stored.hash,
             revision,
@@ -306,7 +307,15 @@ mod tests {
     use super::*;
 
     fn hash(hash: u32, revision: i64, compacted: i64) -> DataHash {
-        DataHash { hash, revision, compacted, newest: revision, is_ambiguous: false, summary: None }
+        DataHash {
+            hash,
+            revision,
+            compacted,
+            newest: revision,
+            is_ambiguous: false,
+            is_old: false,
+            summary: None,
+        }
     }
 
     #[test]

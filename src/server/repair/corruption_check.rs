@@ -9,13 +9,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{Method, NodeInput, Time};
+use norn_node::{Method, Node, NodeInput, Time};
 use norn_storage::REMEDY;
 
 use super::comparison::{self, Comparison, Peer, Verdict};
 use super::contradiction;
 use super::data_hash::{self, HashVerdict, Summary};
-use crate::event_loop::Core;
+use crate::event_loop::{Core, Phase};
 use crate::platform::runtime::time;
 
 /// How often to check whether a comparison is due.
@@ -26,15 +26,16 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(200);
 const COMPARE_INTERVAL_MS: u64 = 300_000;
 /// Pause after a comparison that has left a question open, as one does during a compaction.
 const RETRY_PAUSE_MS: u64 = 2_000;
-/// The pause after a comparison is at least this many times as long as it took. So the routine
-/// comparisons of a large store take a thousandth of the time, and those with a cause a fiftieth.
+/// The pause after a comparison is at least this many times as long as its work. So the routine
+/// comparisons of a large store take a thousandth of the time, those with a cause a fiftieth, and
+/// those that must decide about a known difference a fifth.
 const ROUTINE_PAUSE_FACTOR: u64 = 1_000;
 const URGENT_PAUSE_FACTOR: u64 = 50;
-/// The longest of those pauses. A comparison may have taken long only because its host was busy.
-const ROUTINE_PAUSE_MS_MAX: u64 = 24 * 3_600_000;
-const URGENT_PAUSE_MS_MAX: u64 = 600_000;
-/// Largest store that is hashed in so little time that a comparison only waits for the network.
-const SMALL_STORE_BYTES: u64 = 4 << 20;
+const DECIDING_PAUSE_FACTOR: u64 = 5;
+/// The work is estimated from the store's size, because its duration includes waits for peers.
+const HASHED_BYTES_PER_MS: u64 = 500_000;
+/// Comparisons after which an imported store is served although they have left a question open.
+const IMPORT_COMPARISONS_MAX: usize = 5;
 /// Pause after an attempt to replace the store, which costs a peer a snapshot.
 const REPAIR_RETRY: Duration = Duration::from_secs(10);
 
@@ -52,22 +53,12 @@ struct History {
     began_at: Time,
     ended_at: Time,
     verdict: Option<Verdict>,
-    /// The work of the last comparison, as a time.
-    cost_ms: u64,
-}
-
-/// The pauses before an urgent and before a routine comparison, if the last has taken `cost_ms`.
-fn pauses_after(cost_ms: u64) -> (u64, u64) {
-    let urgent_ms = (cost_ms * URGENT_PAUSE_FACTOR).min(URGENT_PAUSE_MS_MAX);
-    let routine_ms =
-        (cost_ms * ROUTINE_PAUSE_FACTOR).clamp(COMPARE_INTERVAL_MS, ROUTINE_PAUSE_MS_MAX);
-
-    (urgent_ms, routine_ms)
+    /// The number of [copies](crate::event_loop::provenance::Provenance::copies) at its start.
+    copies: u64,
 }
 
 impl History {
     fn is_due(&self, core: &Core, peers: &[Peer]) -> bool {
-        let is_leader = core.with_node(|node| node.is_leader());
         let has_stopped = core.with_node(|node| node.is_contradicted());
         let connected_at = |id| core.with_node(|node| node.active_since(id)).unwrap_or_default();
 
@@ -79,31 +70,63 @@ impl History {
         };
         let is_settled = peers.iter().all(is_known) && !has_stopped;
 
-        let (urgent_ms, routine_ms) = pauses_after(self.cost_ms);
+        let work_ms = core.with_node(|node| node.db_bytes().1) / HASHED_BYTES_PER_MS;
+        let differs = self.peers.values().any(|result| result.differs);
+        let urgent_ms = work_ms * if differs { DECIDING_PAUSE_FACTOR } else { URGENT_PAUSE_FACTOR };
+        let routine_ms = COMPARE_INTERVAL_MS.max(work_ms * ROUTINE_PAUSE_FACTOR);
+
         let pause_ms = match self.verdict {
             // A wrong member serves until the second verdict.
             Some(Verdict::Contradicted(_)) if !has_stopped => 0,
             _ if peers.iter().any(is_new) => urgent_ms,
-            Some(Verdict::Confirmed) if !is_leader => routine_ms,
+            _ if self.copies != core.repairs.provenance.copies() => urgent_ms,
+            Some(Verdict::Confirmed) if !comparison::asks_all(core) => routine_ms,
             _ if is_settled => routine_ms,
             _ => RETRY_PAUSE_MS.max(urgent_ms),
         };
         core.now().since(self.ended_at) >= pause_ms
     }
 
-    /// Records a comparison that has just ended. Returns the verdict of the one before.
-    fn record(&mut self, core: &Core, began_at: Time, comparison: &Comparison) -> Option<Verdict> {
-        let now = core.now();
-        let is_small = core.with_node(|node| node.db_bytes().1) <= SMALL_STORE_BYTES;
-        self.cost_ms = if is_small { 0 } else { now.since(began_at) };
+    /// Compares the data with the peers', and acts on the verdict, short of a repair. Returns
+    /// `None` if this member cannot catch up.
+    async fn compare(&mut self, core: &Core, peers: &[Peer]) -> Option<Comparison> {
+        let provenance = &core.repairs.provenance;
+        let copies = provenance.copies();
+        let start = catch_up(core).await?;
 
-        self.began_at = began_at;
-        self.ended_at = now;
+        self.began_at = core.now();
+        let comparison = comparison::compare(core, peers, &start).await;
+        self.ended_at = core.now();
 
-        for (id, differs) in comparison.results() {
-            self.peers.insert(id, PeerResult { at: now, differs });
+        if std::mem::replace(&mut self.copies, copies) != copies {
+            self.peers.clear();
         }
-        self.verdict.replace(comparison.verdict())
+        for (id, differs) in comparison.results() {
+            self.peers.insert(id, PeerResult { at: self.ended_at, differs });
+        }
+
+        let verdict = comparison.verdict();
+        let previous = self.verdict.replace(verdict.clone());
+        let was_contradicted = matches!(previous, Some(Verdict::Contradicted(_)));
+        let has_stopped = core.with_node(Node::is_contradicted);
+
+        match &verdict {
+            Verdict::Confirmed if has_stopped => contradiction::resume_serving(core),
+            Verdict::Contradicted(majority)
+                if was_contradicted && !has_stopped && core.with_node(Node::has_leader) =>
+            {
+                contradiction::stop_serving(core, majority).await;
+            }
+            _ => {}
+        }
+
+        let is_unanimous = core.with_node(|node| comparison.is_unanimous(node));
+        if is_unanimous || verdict == Verdict::Confirmed {
+            provenance.record_confirmation(is_unanimous && copies == provenance.copies()).await;
+        }
+
+        core.repairs.hash_mismatches.set(self.count_mismatches(core));
+        Some(comparison)
     }
 
     /// The number of present members that differed when they were last compared.
@@ -111,8 +134,7 @@ impl History {
         self.peers.retain(|id, _| core.with_node(|node| node.members().member(*id).is_some()));
 
         // A confirmed follower has not asked all peers, so it leaves the report to the leader.
-        let is_leader = core.with_node(|node| node.is_leader());
-        if self.verdict == Some(Verdict::Confirmed) && !is_leader {
+        if self.verdict == Some(Verdict::Confirmed) && !comparison::asks_all(core) {
             self.peers.clear();
         }
         self.peers.values().filter(|result| result.differs).count()
@@ -122,6 +144,11 @@ impl History {
 /// Runs the check for the lifetime of the server.
 pub(crate) async fn run(core: Rc<Core>) {
     let mut history = History::default();
+
+    if core.repairs.provenance.is_import() {
+        compare_import(&core, &mut history).await;
+        core.repairs.provenance.set_compared();
+    }
 
     loop {
         time::sleep(POLL_INTERVAL).await;
@@ -135,29 +162,45 @@ pub(crate) async fn run(core: Rc<Core>) {
             continue;
         }
 
-        let Some(start) = catch_up(&core).await else { continue };
-
-        let began_at = core.now();
-        let comparison = comparison::compare(&core, &peers, &start).await;
-        let previous = history.record(&core, began_at, &comparison);
-
-        let was_contradicted = matches!(previous, Some(Verdict::Contradicted(_)));
-        let has_stopped = core.with_node(|node| node.is_contradicted());
-        match comparison.verdict() {
-            Verdict::Confirmed if has_stopped => contradiction::resume_serving(&core),
-            Verdict::Contradicted(majority)
-                if has_stopped || (was_contradicted && has_leader()) =>
-            {
-                if !has_stopped {
-                    contradiction::stop_serving(&core, &majority);
-                }
-                core.repairs.hash_mismatches.set(history.count_mismatches(&core));
-
-                contradiction::repair(&core, &majority).await;
-                time::sleep(REPAIR_RETRY).await;
-            }
-            _ => {}
+        let Some(comparison) = history.compare(&core, &peers).await else { continue };
+        if let Verdict::Contradicted(majority) = comparison.verdict()
+            && core.with_node(Node::is_contradicted)
+        {
+            contradiction::repair(&core, &majority).await;
+            time::sleep(REPAIR_RETRY).await;
         }
+    }
+}
+
+/// Compares a store that was imported from etcd, until it is confirmed or contradicted, or nothing
+/// more can be learnt from its peers.
+async fn compare_import(core: &Core, history: &mut History) {
+    // This cannot fail, because `core` owns the sender.
+    let _ = core.phase().wait_for(|phase| *phase != Phase::Starting).await;
+
+    for _ in 0..IMPORT_COMPARISONS_MAX {
+        let members = core.with_node(|node| comparison::comparable_members(node).count());
+        if members == 0 || core.with_node(Node::is_contradicted) {
+            return;
+        }
+
+        let peers = comparison::comparable_peers(core);
+        let Some(comparison) = history.compare(core, &peers).await else { continue };
+
+        let compared = comparison.results().count();
+        let differs = comparison.results().any(|(_, differs)| differs);
+        match comparison.verdict() {
+            Verdict::Confirmed => return,
+            Verdict::Undecided if compared == members => return,
+            Verdict::Undecided if differs => time::sleep(POLL_INTERVAL).await,
+            Verdict::Undecided if compared > 0 && compared == peers.len() => return,
+            Verdict::Undecided | Verdict::Contradicted(_) => {}
+        }
+    }
+
+    // A first contradiction in the last attempt still gets its second verdict.
+    if matches!(history.verdict, Some(Verdict::Contradicted(_))) {
+        history.compare(core, &comparison::comparable_peers(core)).await;
     }
 }
 
@@ -178,7 +221,9 @@ async fn catch_up(core: &Core) -> Option<Summary> {
 pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
     let mut differing = Vec::new();
     for Peer { id, urls, .. } in comparison::comparable_peers(core) {
-        let Ok(theirs) = data_hash::fetch_from_member(core, &urls, 0).await else { continue };
+        let fetched = data_hash::fetch_from_member(core, &urls, 0).await;
+        let Some(theirs) = fetched.ok().filter(|theirs| !theirs.is_old) else { continue };
+
         // Under load the peer is ahead. A read barrier brings this member to its revision.
         let _ = core.call(Method::Barrier, Bytes::new()).await;
         let Ok(ours) = data_hash::local_hash(core, theirs.revision).await else { continue };
@@ -209,15 +254,4 @@ pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
     );
     core.enqueue(NodeInput::DataLost { reason });
     false
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_stalled_comparison_does_not_postpone_the_next_for_weeks() {
-        assert_eq!(pauses_after(100), (5_000, COMPARE_INTERVAL_MS));
-        assert_eq!(pauses_after(3_600_000), (600_000, 86_400_000));
-    }
 }

@@ -23,24 +23,31 @@ pub(crate) struct DataHash {
     pub newest: i64,
     /// Whether identical data can yield a different hash. Only known for the local member's hashes.
     pub is_ambiguous: bool,
-    /// `None` from etcd and Norn 0.5, and for the local member's hashes.
+    /// Whether the response names no revision, as that of etcd 3.5, whose hash is another function.
+    pub is_old: bool,
+    /// `None` from etcd and Norn 0.6, and for the local member's hashes.
     pub summary: Option<Summary>,
 }
 
 /// The state of a member that the hash does not cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Summary {
-    /// The index of the last applied entry, which determines all other fields.
+    /// The index of the last applied entry, which determines the next three fields.
     pub(crate) applied: u64,
     pub(crate) revision: i64,
     pub(crate) is_auth_enabled: bool,
-    /// It determines the checksum.
-    pub(crate) auth_revision: u64,
     pub(crate) auth_checksum: u32,
+    /// It shows whether one member's users have changed. Old versions of etcd counted differently
+    /// after a restart, so it is never compared between members.
+    pub(crate) auth_revision: u64,
+    /// Whether the store may have another member's damage. See
+    /// [`crate::event_loop::provenance`].
+    pub(crate) is_copy: bool,
 }
 
-/// The field of a hash response that has the [`Summary`]. etcd ignores it.
-pub(crate) const SUMMARY_FIELD: &str = "norn_summary";
+/// The field of a hash response that has the [`Summary`]. etcd ignores it, and so does Norn 0.6,
+/// whose checksum covers passwords.
+pub(crate) const SUMMARY_FIELD: &str = "norn_state";
 
 impl Summary {
     pub(crate) fn of(core: &Core) -> Summary {
@@ -50,6 +57,7 @@ impl Summary {
             is_auth_enabled: node.is_auth_enabled(),
             auth_revision: node.auth_revision(),
             auth_checksum: node.auth_checksum(),
+            is_copy: core.repairs.provenance.is_copy(),
         })
     }
 }
@@ -122,6 +130,7 @@ pub(crate) async fn local_hash(core: &Core, revision: i64) -> Result<DataHash, C
         compacted: reply.compact_revision,
         newest: reply.header.unwrap_or_default().revision,
         is_ambiguous: is_ambiguous(core, reply.hash_revision, reply.compact_revision),
+        is_old: false,
         summary: None,
     })
 }
@@ -186,6 +195,7 @@ async fn fetch_from_url(
         compacted: number("compact_revision").ok_or(FetchHashError::Missing("compact revision"))?,
         newest: newest.unwrap_or(revision),
         is_ambiguous: false,
+        is_old: number("hash_revision").is_none(),
         summary: json.get(SUMMARY_FIELD).and_then(|summary| Summary::deserialize(summary).ok()),
     })
 }
@@ -210,6 +220,7 @@ mod tests {
             compacted: 5,
             newest: 10,
             is_ambiguous: false,
+            is_old: false,
             summary: None,
         };
         let other = DataHash { hash: 2, ..own };

@@ -32,6 +32,7 @@ use norn_storage::FileName;
 use crate::connections::dialer::{self, CLUSTER_ID, Dialer, RESPONSE_TIMEOUT};
 use crate::connections::nonces::NONCE_HEADER;
 use crate::connections::reply::{Body, BodyPart, PLAIN, page};
+use crate::event_loop::provenance;
 use crate::event_loop::{Core, exports};
 use crate::log::Log;
 use crate::peers::export_reader::ExportReader;
@@ -125,11 +126,13 @@ async fn export(
     parts: mpsc::Sender<BodyPart>,
     _permit: OwnedSemaphorePermit,
 ) -> Option<()> {
-    let mut exported = pin!(exports::start(core, Credentials::Server.into()));
+    let mut exported = pin!(async {
+        provenance::prepare_to_send(core).await.then_some(())?;
+        exports::start(core, Credentials::Server.into()).await.ok()
+    });
     let export = loop {
         match time::timeout(HEARTBEAT, &mut exported).await {
-            Ok(Ok(export)) => break export,
-            Ok(Err(_)) => return None,
+            Ok(export) => break export?,
             Err(_) if !core.with_node(|node| node.can_write()) => return None,
             Err(_) => {
                 // If the channel is full, the peer still has earlier heartbeats to read.

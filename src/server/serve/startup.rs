@@ -38,6 +38,7 @@ use crate::platform::runtime::disk::Disk;
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::time::{self, Instant};
 use crate::platform::runtime::{self, task};
+use crate::repair::provenance::Provenance;
 use crate::repair::startup::Startup;
 use crate::repair::{corruption_alarms, corruption_check, presence, scrub};
 use crate::telemetry::spans::RequestTracer;
@@ -322,6 +323,14 @@ impl Opening<'_> {
             Config { start: entry.start, bootstrap_check: !has_generated_id, ..base.clone() };
         let startup = Startup { config: &config, node_config: &base, dialer: &dialer, log };
 
+        let provenance = Provenance::record_start(
+            &mut disk,
+            &config.data_dir,
+            base.provenance_file(),
+            &inspection,
+        )
+        .map_err(|error| startup.with_directories(error))?;
+
         let now = Time::from_ms(1);
         let mut recorder = flight::start_recorder(&config, &node_config, now, *started, log)?;
         let mut startup_disk = norn_flight::StartupDisk::new(&mut disk);
@@ -363,6 +372,7 @@ impl Opening<'_> {
             wake,
             started: *started,
             disk_metrics: Arc::clone(disk_metrics),
+            provenance,
         };
         let core = Core::new(opened, Rc::clone(log), transport, &config, status);
 
@@ -572,7 +582,8 @@ fn log_identity(log: &Log, node: &Node, is_initialized: bool) {
     );
 }
 
-/// Waits until startup has ended. A store that was rebuilt from the WAL is verified first.
+/// Waits until startup has ended. A store that was rebuilt from the WAL, or imported from etcd, is
+/// compared with the peers' first.
 async fn wait_until_started(core: &Rc<Core>, repair: Option<RepairSource>) {
     // These waits cannot fail, because `core` owns the sender.
     let mut phase = core.phase();
@@ -584,6 +595,7 @@ async fn wait_until_started(core: &Rc<Core>, repair: Option<RepairSource>) {
             // The check has stopped the node, so the phase is about to change.
             std::future::pending::<()>().await;
         }
+        core.repairs.provenance.wait_until_compared().await;
     };
 
     runtime::select! {

@@ -74,7 +74,9 @@ pub(super) fn read(
     }
 
     // If the setting is in use under its own name, the variable is another program's.
-    guesses.retain(|UnusedSetting { flag, .. }| value::is_same(flag, values.text(flag.name), flag.default));
+    guesses.retain(|UnusedSetting { flag, .. }| {
+        value::is_same(flag, values.text(flag.name), flag.default)
+    });
     values.unused.extend(guesses);
     Ok(())
 }
@@ -92,7 +94,8 @@ fn meant_security_setting(variable: &str) -> Option<&'static Flag> {
     let name = variable.strip_prefix(PREFIX)?;
     let name = name.strip_prefix("CFG_").unwrap_or(name);
 
-    let is_file_of_client = |words: &str| words.split('_').all(|word| CLIENT_FILE_WORDS.contains(&word));
+    let is_file_of_client =
+        |words: &str| words.split('_').all(|word| CLIENT_FILE_WORDS.contains(&word));
     if name.strip_prefix("CLIENT_").is_some_and(is_file_of_client) {
         return None;
     }

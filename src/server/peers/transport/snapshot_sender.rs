@@ -95,6 +95,8 @@ enum SendError {
     Export(ExportError),
     #[error("{0}")]
     Peer(DialError),
+    #[error("a majority contradicts its data")]
+    Contradicted,
 }
 
 /// The error of each URL that was tried.
@@ -151,8 +153,12 @@ impl<L: LocalMember> SnapshotSender<L> {
     /// Tries each URL in turn. It stops once a part of the export has been read, because the export
     /// cannot be read again.
     async fn transfer(&self) -> Result<(), Failures> {
-        let mut failures = Vec::new();
+        if !self.local.prepare_to_send_store().await {
+            return Err(Failures(vec![("this member".to_owned(), SendError::Contradicted)]));
+        }
+        self.progressed_at.set(Instant::now());
 
+        let mut failures = Vec::new();
         for url in self.urls.iter().take_while(|_| self.export.offset() == 0) {
             let result = match (self.post(url).await, &self.segments) {
                 (Err(SendError::Peer(error)), Some(list)) if self.start_offset() > 0 => {
