@@ -80,6 +80,10 @@ pub(crate) async fn user(context: &Context, action: &str) -> CommandResult {
         ("get", [name]) => user_get(context, name).await,
         ("passwd", [name]) => {
             let password = new_password(context, name)?;
+            if password.is_empty() {
+                return bad_args(EMPTY_PASSWORD);
+            }
+
             let client = context.client().await?;
             let request = pb::AuthUserChangePasswordRequest {
                 name: name.clone(),
@@ -131,9 +135,6 @@ fn new_password(context: &Context, name: &str) -> CommandResult<String> {
 fn piped_password() -> CommandResult<String> {
     let password = norn_command::stdin::read_line().or_else(bad_args)?;
 
-    if password.is_empty() {
-        return bad_args(EMPTY_PASSWORD);
-    }
     // etcdctl drops such spaces, and a login with the same input keeps them.
     if password != password.trim() {
         return bad_args(
@@ -153,7 +154,7 @@ async fn user_add(context: &Context, arg: &str) -> CommandResult {
     let (name, password) = match arg.split_once(':') {
         _ if no_password => (arg, String::new()),
         _ if !given.is_empty() => (arg, given.to_owned()),
-        // An unset variable in `name:$PASSWORD` would let anybody log in.
+        // An unset variable in `name:$PASSWORD` would create a user who cannot log in.
         Some((_, "")) => return bad_args(EMPTY_PASSWORD),
         Some((name, password)) => (name, password.to_owned()),
         None => (arg, new_password(context, arg)?),
@@ -161,6 +162,9 @@ async fn user_add(context: &Context, arg: &str) -> CommandResult {
     if name.is_empty() {
         return bad_args("empty user name is not allowed");
     }
+
+    // Scripts give an empty line for a certificate's user. etcd would let anybody log in with that.
+    let no_password = no_password || password.is_empty();
 
     let client = context.client().await?;
     let request = pb::AuthUserAddRequest {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use norn_proto::authpb::{Permission, permission};
 use norn_tests::authority::OpensslCerts;
+use norn_tests::command::server_is_etcd;
 use norn_tests::http::exchange_with;
 use norn_tests::pb::watch_request::RequestUnion;
 use norn_tests::pb::*;
@@ -119,6 +120,46 @@ async fn password_hashing_does_not_block_other_requests() {
     }
     pending.await.expect("no panic").expect("the right password");
     assert!(served > 5, "{served} responses in the meantime");
+}
+
+/// etcd lets such a user in.
+#[tokio::test]
+async fn empty_password_logs_nobody_in() {
+    let server = Server::start_with(ServerSetup::single_member().flag("--bcrypt-cost=4"));
+    let client = server.client();
+    let user = AuthUserAddRequest { name: "app".to_owned(), ..Default::default() };
+    client.auth.clone().user_add(user).await.expect("a user");
+    enable_auth(&client).await;
+
+    // bcrypt ends a password with a zero byte, repeats it, and reads only 72 bytes.
+    for password in [String::new(), "\0".to_owned(), "\0".repeat(72) + "x"] {
+        let is_refused = authenticate(&client, "app", &password).await.is_err();
+        assert!(is_refused || server_is_etcd(), "{password:?}");
+    }
+}
+
+/// A proxy sends these requests by itself.
+#[tokio::test]
+async fn progress_requests_do_not_renew_a_token() {
+    let setup = ServerSetup::single_member().flag("--bcrypt-cost=4").flag("--auth-token-ttl=1");
+    let server = Server::start_with(setup);
+    let client = server.client();
+    enable_auth(&client).await;
+    let token = authenticate(&client, "alice", "wonder").await.expect("a token");
+
+    let (requests, stream) = mpsc::channel(1);
+    let request = with_metadata("token", &token, ReceiverStream::new(stream));
+    let _responses = client.watch.clone().watch(request).await.expect("a stream");
+
+    let start = Instant::now();
+    until_async("three TTLs of the token", Duration::from_secs(30), async || {
+        let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        requests.send(WatchRequest { request_union }).await.expect("an open stream");
+        (start.elapsed() >= Duration::from_secs(3)).then_some(())
+    })
+    .await;
+
+    assert!(client.kv.clone().range(with_metadata("token", &token, get("a"))).await.is_err());
 }
 
 /// 0 selects the default TTL.

@@ -31,7 +31,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("nornctl lock l --ttl=-1 true", "--ttl"),
     ("nornctl make-mirror --dest-password p $ETCDCTL_ENDPOINTS", "--dest-user"),
     ("nornctl user add u --no-password --new-user-password p", "mutually exclusive"),
-    ("echo | nornctl user add u --interactive=false", "empty password"),
+    ("echo | nornctl user passwd u --interactive=false", "empty password"),
     ("echo 'p ' | nornctl user add u --interactive=false", "white space"),
     (r"printf '\nput k two words\n\n\n' | nornctl txn", "\"words\""),
     (r"printf '\nput k v\n\n\nput l v\n' | nornctl txn", "\"put l v\""),

@@ -85,7 +85,7 @@ async fn issue_token(rpc: &Rpc, request: &pb::AuthenticateRequest) -> Result<Byt
 
         let password = request.password.clone();
         let is_right = move || bcrypt::verify(password, &hash).unwrap_or(false);
-        if !runtime::run_blocking(is_right).await {
+        if is_empty(&request.password) || !runtime::run_blocking(is_right).await {
             return Err(Error::AuthFailed.into());
         }
 
@@ -110,6 +110,11 @@ async fn issue_token(rpc: &Rpc, request: &pb::AuthenticateRequest) -> Result<Byt
             return attach_jwt(&rpc.core, request.name.clone(), current_revision, reply);
         }
     }
+}
+
+/// Whether bcrypt takes a password for the empty one, which an unset variable gives to a user.
+fn is_empty(password: &str) -> bool {
+    password.bytes().take(PASSWORD_BYTES_MAX).all(|byte| byte == 0)
 }
 
 /// Reads a user's password hash and the auth revision. A read that a change of the leader has

@@ -53,7 +53,12 @@ pub(super) async fn verify(core: &Core, join: &Join, proof: &str) -> Result<(), 
     let key = signing_key(&hash).ok_or(Refusal::RootPassword)?;
     let signature = BASE64_STANDARD.decode(proof).map_err(|_| Refusal::Malformed)?;
 
-    hmac::verify(&key, signed_text(join).as_bytes(), &signature).map_err(|_| Refusal::RootPassword)
+    let verified = hmac::verify(&key, signed_text(join).as_bytes(), &signature);
+    verified.map_err(|_| Refusal::RootPassword)?;
+
+    // Anybody can make the proof of an empty password.
+    let is_empty = runtime::run_blocking(move || bcrypt::verify("", &hash).unwrap_or(true)).await;
+    if is_empty { Err(Refusal::RootPassword) } else { Ok(()) }
 }
 
 /// The key is the digest alone, because programs write different versions before the same hash.
