@@ -89,17 +89,17 @@ impl Frames {
         let mut encoder = None;
 
         while bytes_left > STEP_BYTES.get() {
-            let pieces = self.read_exactly(STEP_BYTES.get()).await?;
+            let input = self.read_exactly(STEP_BYTES.get()).await?;
             bytes_left -= STEP_BYTES.get();
 
-            encoder = Some(run_on_helper(async move { encode(encoder, &pieces) }).await);
+            encoder = Some(run_on_helper(async move { encode(encoder, &input) }).await);
         }
 
         // The helper frees the encoder and its charge, because the body of a stalled stream may
         // not be polled again for a long time.
-        let pieces = self.read_exactly(bytes_left).await?;
+        let input = self.read_exactly(bytes_left).await?;
         let last_step = async move {
-            let frame = finish_frame(*encode(encoder, &pieces));
+            let frame = finish_frame(*encode(encoder, &input));
             match charge {
                 Some(charge) => charge.attach(frame),
                 None => frame,
@@ -108,15 +108,15 @@ impl Frames {
         Ok(run_on_helper(last_step).await)
     }
 
-    async fn read_exactly(&mut self, mut bytes_left: usize) -> Result<Vec<Bytes>, BodyEnd> {
-        let mut pieces = Vec::new();
+    /// Copies the bytes, because a large response sends its next part only when earlier ones are
+    /// dropped.
+    async fn read_exactly(&mut self, len: usize) -> Result<Vec<u8>, BodyEnd> {
+        let mut bytes = Vec::with_capacity(len);
 
-        while bytes_left > 0 {
-            let piece = self.read(bytes_left).await?;
-            bytes_left -= piece.len();
-            pieces.push(piece);
+        while bytes.len() < len {
+            bytes.extend_from_slice(&self.read(len - bytes.len()).await?);
         }
-        Ok(pieces)
+        Ok(bytes)
     }
 
     /// Returns at least one byte of the body, and at most `bytes_max`.
@@ -137,16 +137,14 @@ impl Frames {
     }
 }
 
-/// Compresses the pieces with the encoder of the previous step, or with a new one whose output has
+/// Compresses the input with the encoder of the previous step, or with a new one whose output has
 /// room for the prefix. It is boxed to keep the future of an idle stream small.
-fn encode(encoder: Option<Box<Encoder>>, pieces: &[Bytes]) -> Box<Encoder> {
+fn encode(encoder: Option<Box<Encoder>>, input: &[u8]) -> Box<Encoder> {
     let mut encoder = encoder.unwrap_or_else(|| {
         Box::new(GzEncoder::new(vec![0; PREFIX_BYTES], flate2::Compression::fast()))
     });
 
-    for piece in pieces {
-        encoder.write_all(piece).expect(INFALLIBLE);
-    }
+    encoder.write_all(input).expect(INFALLIBLE);
     encoder
 }
 
