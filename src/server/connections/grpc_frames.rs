@@ -22,6 +22,9 @@ const UNRESERVED_GZIP_BYTES: usize = 48;
 /// The highest compression ratio of DEFLATE. The length in a gzip trailer may be false.
 const GZIP_RATIO_MAX: usize = 1_032;
 
+/// The message for a request that ends within a message, or before its only one.
+pub(crate) const UNEXPECTED_EOF: &str = "unexpected EOF";
+
 /// Splits a request body into messages.
 pub(crate) struct MessageReader(pub(crate) MessageDecoder);
 
@@ -51,7 +54,8 @@ impl MessageReader {
 
             match ready!(body.poll_data(cx)) {
                 Some(data) => self.0.push(data.map_err(cancelled)?),
-                None => return Poll::Ready(None),
+                None if self.0.buffered().is_empty() => return Poll::Ready(None),
+                None => return Poll::Ready(Some(Err(Status::new(Code::Internal, UNEXPECTED_EOF)))),
             }
         }
     }

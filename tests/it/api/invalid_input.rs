@@ -412,3 +412,18 @@ async fn peer_of_another_cluster_is_rejected() {
         server.assert_alive();
     }
 }
+
+#[tokio::test]
+async fn stream_that_ends_within_a_message_fails() {
+    use norn_tests::raw_grpc::{Connection, GrpcStatus, frame_message};
+
+    let server = Server::start();
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+
+    for path in ["/etcdserverpb.Lease/LeaseKeepAlive", "/etcdserverpb.Watch/Watch"] {
+        let mut call = connection.open_call(path, &[]).await;
+        call.send_data(frame_message(0, b"\x08\x07").slice(..6), true);
+
+        assert_eq!(call.next().await, Err(GrpcStatus::new(Code::Internal, "unexpected EOF")));
+    }
+}

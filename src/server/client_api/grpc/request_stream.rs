@@ -13,6 +13,7 @@ use super::Reply;
 use super::framing::{MessageReader, check_len, message_bytes_max};
 use crate::admission::fair_queue::Client;
 use crate::client_api::auth::{Caller, ExpiringToken, Rpc};
+use crate::connections::grpc_frames::UNEXPECTED_EOF;
 use crate::connections::http2_stream::RequestBody;
 use crate::connections::reply::{Body, Status};
 use crate::platform::runtime::sync::mpsc;
@@ -65,9 +66,12 @@ impl RequestStream {
 
     /// Reads the only message of a unary request.
     pub(super) fn poll_unary(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        let next = ready!(self.poll_next(cx));
+        // etcd has another code for a truncated unary request than for a truncated stream.
+        let is_truncated = |status: &Status| status.message == UNEXPECTED_EOF;
+        let next =
+            ready!(self.poll_next(cx)).filter(|next| !next.as_ref().is_err_and(is_truncated));
 
-        Poll::Ready(next.unwrap_or_else(|| Err(Status::new(Code::Unknown, "unexpected EOF"))))
+        Poll::Ready(next.unwrap_or_else(|| Err(Status::new(Code::Unknown, UNEXPECTED_EOF))))
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
