@@ -147,7 +147,12 @@ async fn progress_requests_do_not_renew_a_token() {
     enable_auth(&client).await;
     let token = authenticate(&client, "alice", "wonder").await.expect("a token");
 
+    // The response's headers wait for a first message, which the refusal of this watch is too.
     let (requests, stream) = mpsc::channel(1);
+    let create = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
+    let request_union = Some(RequestUnion::CreateRequest(create));
+    requests.send(WatchRequest { request_union }).await.expect("an open stream");
+
     let request = with_metadata("token", &token, ReceiverStream::new(stream));
     let _responses = client.watch.clone().watch(request).await.expect("a stream");
 

@@ -96,18 +96,19 @@ async fn submit(requests_in: &RequestStream, requests: &mut WatchRequests, body:
     let core = &requests_in.caller.core;
     let _span = requests_in.span.as_ref().map(|span| span.operation(&body));
 
-    if creates_watch(&body) && !requests_in.client().account.admits_watcher() {
+    let is_creation = creates_watch(&body);
+    if is_creation && !requests_in.client().account.admits_watcher() {
         requests.respond(|| watch_rejection(core, &Error::TooManyRequests)).await;
         return;
     }
 
-    if let Credentials::Token(_) = requests_in.caller.credentials {
+    // Only a creation uses the token. A proxy's progress requests must not keep it from expiring.
+    if is_creation && matches!(requests_in.caller.credentials, Credentials::Token(_)) {
         // The node learns of a token later than the member that issued it, so this call waits
         // until it has caught up. If the token is invalid, the node rejects the watch request.
         let known = requests_in.caller.call(Method::Identify, Bytes::new()).await;
         if let Err(error) = known
             && requests_in.has_expired()
-            && creates_watch(&body)
         {
             requests.respond(|| watch_rejection(core, &error)).await;
             return;
