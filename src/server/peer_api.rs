@@ -80,6 +80,11 @@ async fn serve_route(
     let needs = route.needs;
 
     match route.page {
+        PeerPage::Stream | PeerPage::Hash | PeerPage::Repair
+            if browsers::is_from_browser(request.headers()) =>
+        {
+            page(403, PLAIN, "the peer port serves no web page\n")
+        }
         PeerPage::Version => page(200, JSON, version_json(core)),
         PeerPage::Members => serve_members(core),
         PeerPage::Probe => {

@@ -1,8 +1,10 @@
-//! The page of another site cannot use a member that has no authentication.
+//! The page of another site cannot use a member without a token of its own.
 
 use norn_tests::http::exchange_with;
 use norn_tests::websocket::WebSocket;
 use norn_tests::{Server, ServerSetup};
+
+use crate::api::auth::{authenticate, enable_auth};
 
 const SITE: &str = "https://news.example";
 
@@ -57,4 +59,33 @@ fn cors_admits_the_sites_that_it_names() {
 
     let server = Server::start_with(ServerSetup::single_member().flag("--cors=*"));
     assert_eq!(read_from(&server, SITE), 200);
+}
+
+#[test]
+fn page_whose_name_leads_to_the_peer_port_gets_no_hash() {
+    let server = Server::start();
+    let get =
+        |headers| exchange_with(&server.peer_address(), "GET", "/members/hashkv", headers, b"{}");
+
+    assert_eq!(get(&[]).status, 200);
+    assert_eq!(get(&[("Accept-Language", "en")]).status, 403);
+}
+
+#[tokio::test]
+async fn token_cookie_counts_only_for_a_site_that_cors_names() {
+    let setup =
+        ServerSetup::single_member().flag("--bcrypt-cost=4").flag(format!("--cors={SITE},*"));
+    let server = Server::start_with(setup);
+    enable_auth(&server.client()).await;
+    let cookie =
+        format!("token={}", authenticate(&server.client(), "root", "secret").await.unwrap());
+
+    for (origin, is_refused) in [(SITE, false), ("https://other.example", true)] {
+        let headers = [("Origin", origin), ("Cookie", &cookie)];
+        let (mut socket, _) = WebSocket::open(&server.client_address(), "/v3/watch", &headers);
+        socket.send_text(r#"{"create_request":{"key":"aw=="}}"#);
+
+        let response = format!("{:?}", socket.receive());
+        assert_eq!(response.contains("user name is empty"), is_refused, "{response}");
+    }
 }

@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use http::header::{HOST, ORIGIN};
+use http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, REFERER};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use norn_go::urls;
 
@@ -55,7 +55,7 @@ pub(crate) fn reject_foreign_origin<B>(
     let is_named = config.flags.is_set("cors")
         && config.cors.iter().any(|allowed| allowed == "*" || is_same_origin(allowed, &origin));
 
-    // With authentication a page needs a token, which no browser adds by itself.
+    // With authentication a page needs a token. A browser adds one by itself only as a cookie.
     if is_auth_enabled || is_named || is_own_origin(config, request, &origin) {
         return None;
     }
@@ -65,6 +65,16 @@ pub(crate) fn reject_foreign_origin<B>(
          To allow that site, name it in --cors.\n"
     );
     Some(page(403, PLAIN, text))
+}
+
+/// Whether the token in a request's cookie counts. A browser adds it for a page of any origin, so
+/// `--cors` must name that origin itself, and not by `*`.
+pub(super) fn may_use_cookie<B>(config: &MemberConfig, request: &Request<B>) -> bool {
+    let Some(origin) = request.headers().get(ORIGIN) else { return true };
+    let origin = String::from_utf8_lossy(origin.as_bytes());
+
+    config.cors.iter().any(|allowed| is_same_origin(allowed, &origin))
+        || is_own_origin(config, request, &origin)
 }
 
 fn is_same_origin(one: &str, other: &str) -> bool {
@@ -108,6 +118,14 @@ pub(super) fn allowed_origin(config: &MemberConfig, headers: &HeaderMap) -> Opti
 /// The response of the peer port to a browser. No member names an origin.
 pub(crate) fn reject_at_peer_port(headers: &HeaderMap) -> Option<Response<Body>> {
     headers.contains_key(ORIGIN).then(|| page(403, PLAIN, "the peer port serves no web page\n"))
+}
+
+/// Whether a browser has sent the request. A page whose own name leads to the member sends a GET
+/// without `Origin`, but it cannot remove all of these headers. No member sends one.
+pub(crate) fn is_from_browser(headers: &HeaderMap) -> bool {
+    [ACCEPT_LANGUAGE.as_str(), REFERER.as_str(), "sec-fetch-mode"]
+        .into_iter()
+        .any(|name| headers.contains_key(name))
 }
 
 fn has_tls<B>(request: &Request<B>) -> bool {

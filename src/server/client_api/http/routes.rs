@@ -56,7 +56,7 @@ where
     } else if let Some(redirect) = redirect {
         redirect
     } else if is_gateway_path && websocket::is_upgrade_request(request.headers()) {
-        websocket::handshake(&request)
+        websocket::handshake(&request, browsers::may_use_cookie(config, &request))
     } else if is_gateway_path {
         gateway::serve(&core, request).await
     } else if let Some(page) = debug::serve_page(&core, config, request.uri()).await {

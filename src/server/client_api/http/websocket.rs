@@ -72,7 +72,7 @@ fn header_contains(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool 
 
 /// Responds to an upgrade request. With status 101, the response has an [`UpgradedCall`] in its
 /// extensions, which takes over the connection.
-pub(crate) fn handshake<B>(request: &Request<B>) -> Response<Body> {
+pub(crate) fn handshake<B>(request: &Request<B>, may_use_cookie: bool) -> Response<Body> {
     let headers = request.headers();
     if request.method() != Method::GET {
         return error_response(StatusCode::METHOD_NOT_ALLOWED);
@@ -90,7 +90,7 @@ pub(crate) fn handshake<B>(request: &Request<B>) -> Response<Body> {
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     response.extensions_mut().insert(UpgradedCall {
         uri: request.uri().clone(),
-        headers: forwarded_headers(headers),
+        headers: forwarded_headers(headers, may_use_cookie),
         remote: request.extensions().get().copied(),
         tls_peer: request.extensions().get().cloned(),
     });
@@ -131,14 +131,14 @@ fn error_response(status: StatusCode) -> Response<Body> {
 
 /// Headers for the call: only the client's token. It comes from a cookie, or from the subprotocol,
 /// which is the only header that a script in a browser may set.
-fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
+fn forwarded_headers(headers: &HeaderMap, may_use_cookie: bool) -> HeaderMap {
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     let protocol = text(SEC_WEBSOCKET_PROTOCOL).map(|protocols| {
         let token = protocols.split_once("Bearer,").map(|(_, token)| token.trim_matches(' '));
         token.map(|token| format!("Bearer {token}")).unwrap_or_default()
     });
 
-    let mut cookies = text(COOKIE).unwrap_or_default().split(';');
+    let mut cookies = text(COOKIE).filter(|_| may_use_cookie).unwrap_or_default().split(';');
     let cookie = cookies.find_map(|cookie| cookie.trim().strip_prefix("token="));
 
     let mut forwarded = HeaderMap::new();
@@ -328,7 +328,7 @@ mod tests {
     fn a_token_comes_as_subprotocol_or_cookie() {
         let token = |name: HeaderName, value: &'static str| {
             let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
-            let forwarded = forwarded_headers(&headers);
+            let forwarded = forwarded_headers(&headers, true);
             forwarded.get(AUTHORIZATION).map(|token| token.to_str().unwrap().to_owned())
         };
         let some = |token: &str| Some(token.to_owned());
