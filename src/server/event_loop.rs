@@ -117,6 +117,8 @@ pub(crate) struct Core {
     pub certificates_name_users: bool,
     /// Whether the operator demands a certificate from clients.
     demands_certificates: bool,
+    /// Whether the operator accepts that a snapshot lacks the cluster's latest writes.
+    pub(crate) serves_without_leader: bool,
 
     // Peers.
     pub transport: Rc<Transport>,
@@ -171,6 +173,7 @@ impl Core {
             certificates_name_users: config.client_tls.client_cert_auth,
             demands_certificates: config.client_tls.client_cert_auth
                 || !config.client_tls.trusted_ca_file.is_empty(),
+            serves_without_leader: config.serves_without_leader,
             transport,
             membership: Membership::new(config, status),
             data_dir: config.data_dir.clone(),

@@ -26,7 +26,8 @@ const JWT_RESOLUTION_US: u64 = 1_000_000;
 
 /// Messages of a server or a proxy that etcd does not have, and that mean that a member is
 /// unavailable. Any other unknown status fails the run.
-const UNAVAILABLE_MESSAGES: [&str; 6] = [
+const UNAVAILABLE_MESSAGES: [&str; 7] = [
+    "etcdserver: this member cannot confirm with a leader",
     "error reading from server: ",
     // A proxy has retried a call whose first attempt may have taken effect, and reached no member.
     "connection error: desc = \"transport: Error while dialing: ",

@@ -124,7 +124,16 @@ async fn writes_and_linearizable_reads_time_out_without_leader() {
             assert_timed_out(response, Code::Unavailable, NO_LEADER);
         }
     };
-    tokio::join!(writes, reads, leases, assert_local_calls_succeed(&client));
+    // etcd saves its old state, which may lack acknowledged writes.
+    let snapshot = async {
+        let refusal = client.snapshot().await.err();
+        let names_remedy = |status: Status| {
+            status.code() == Code::FailedPrecondition
+                && status.message().contains("nornutl recover")
+        };
+        assert_eq!(refusal.is_some_and(names_remedy), !server_is_etcd());
+    };
+    tokio::join!(writes, reads, leases, snapshot, assert_local_calls_succeed(&client));
     let read = client.range(RangeRequest { serializable: true, ..get("a") }).await.unwrap();
     assert_eq!(read.kvs[0].value, bytes("1"), "none of the writes was applied");
 }
@@ -141,7 +150,6 @@ async fn assert_local_calls_succeed(client: &Client) {
     assert_eq!(client.leases().await.unwrap().leases[0].id, 7);
     assert!(client.status().await.unwrap().errors.contains(&NO_LEADER.to_owned()));
     client.hash_kv(0).await.unwrap();
-    assert!(!client.snapshot().await.unwrap().is_empty());
     let list = MemberListRequest { linearizable: false };
     let list = client.cluster.clone().member_list(list).await.unwrap().into_inner();
     assert_eq!(list.members.len(), 3);

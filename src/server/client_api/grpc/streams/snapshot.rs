@@ -5,7 +5,7 @@ use std::rc::Rc;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::{Bytes, BytesMut};
 use norn_knobs::Knob;
-use norn_node::Code;
+use norn_node::{Code, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
@@ -25,8 +25,20 @@ const BLOB_BYTES: Knob<usize> = Knob::new(32 << 10, 1_000..=8_000);
 const NO_SPACE: &str = "etcdserver: the disk is full, and writes need the space of this snapshot: \
     free some space, or use another member";
 
+const MAY_BE_STALE: &str = "etcdserver: this member cannot confirm with a leader that its data is \
+    current: use another member. If the quorum is lost, stop it and run nornutl recover on its \
+    data directory, or restart it with --serve-without-leader";
+
 pub(crate) async fn snapshot(rpc: &Rpc) -> Result<Body, Status> {
     let began = Instant::now();
+
+    // Clients retry `Unavailable` for ever, and a nightly job must fail instead.
+    if !rpc.serves_without_leader
+        && rpc.call_as_server(Method::Barrier, Bytes::new()).await.is_err()
+    {
+        return Err(Status::new(Code::FailedPrecondition, MAY_BE_STALE));
+    }
+
     let export = exports::start(&rpc.core, rpc.context.clone()).await?;
     let version = rpc.with_node(|node| node.storage_version()).unwrap_or_default();
 
