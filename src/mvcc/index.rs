@@ -406,13 +406,20 @@ impl KeyIndex {
         let group = self.groups.get_mut(position.group);
         let block = group.get_mut(position.block);
         let next = position.block + 1;
+        let is_appended = position.slot == KEYS_MAX.get();
         if block.len() < KEYS_MAX.get() {
             block.insert(position.slot, key, history);
-        } else if position.slot == KEYS_MAX.get() {
+        } else if is_appended {
             // The key goes after a full block, so it starts a new one. A split would leave every
             // block half empty when keys are inserted in ascending order.
             block.shrink_to_fit();
-            group.insert(next, key, Block::new(key, history));
+
+            // The new block takes every later key. Otherwise each of a series of descending keys
+            // would go after the full block again, and start a block of its own.
+            let mut fence = Vec::new();
+            block.key_into(position.slot - 1, &mut fence);
+            fence.push(0);
+            group.insert(next, &fence, Block::new(key, history));
         } else {
             let mut upper = block.split();
             if position.slot <= block.len() {
@@ -430,8 +437,8 @@ impl KeyIndex {
 
         // Split a full group. As with blocks, ascending inserts leave the lower group full.
         if group.len() > BLOCKS_MAX.get() {
-            let is_appended = next + 1 == group.len();
-            let split_at = if is_appended { group.len() - 1 } else { group.len() / 2 };
+            let is_last = is_appended && next + 1 == group.len();
+            let split_at = if is_last { group.len() - 1 } else { group.len() / 2 };
             let (fence, upper) = group.split_off(split_at);
             self.groups.insert(position.group + 1, &fence, upper);
         }
@@ -563,6 +570,21 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn descending_keys_after_a_full_block_share_blocks() {
+        let mut index = KeyIndex::new();
+        let ascending = 0..KEYS_MAX.get();
+        let descending = (1_000..50_000).rev();
+
+        for (main, number) in (1..).zip(ascending.chain(descending)) {
+            index.put(format!("{number:06}").as_bytes(), Revision::new(main, 0));
+        }
+
+        let blocks: usize = index.groups.iter().map(Branch::len).sum();
+        assert!(blocks <= index.key_count() / (KEYS_MAX.get() / 2) + 1, "{blocks}");
+        assert!(index.groups.len() <= blocks / (BLOCKS_MAX.get() / 2) + 1);
+    }
 
     fn check(index: &KeyIndex, model: &BTreeMap<Vec<u8>, KeyHistory>) {
         assert_eq!(index.key_count(), model.len());
