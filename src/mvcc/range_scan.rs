@@ -524,6 +524,24 @@ impl RangeScan {
         self.read_view(&store.view(fetch), records_max, out)
     }
 
+    /// Whether a key of the response is among the next `keys_max` of the index. If not, the scan
+    /// moves past those, and may be done then. It must be in key order, and have no filters.
+    pub fn advance_to_next_key(&mut self, store: &Store, keys_max: usize) -> bool {
+        let ScanPhase::InOrder(walk) = &self.phase else { unreachable!("the scan is sorted") };
+
+        let mut ahead = IndexWalk { visited_max: walk.visited + 1, ..walk.clone() };
+        let found = ahead.next(store.index(), &self.request, self.last_visible(), keys_max);
+        if self.returned < self.limit && !found.is_empty() {
+            return true;
+        }
+
+        let Ok(()) = self.next(store.index(), keys_max, |_, skipped| {
+            assert!(skipped.is_empty(), "{} keys of a response are skipped", skipped.len());
+            Ok::<(), Infallible>(())
+        });
+        false
+    }
+
     /// Sorts as far as necessary, and then appends encoded `KeyValue`s to `out`, within a budget of
     /// about `records_max` records. Returns whether the response is complete.
     pub(crate) fn read_view<F, E>(
@@ -598,7 +616,7 @@ impl RangeScan {
     }
 
     /// Whether all keys of the response have been returned, and the count is final.
-    fn is_done(&self) -> bool {
+    pub fn is_done(&self) -> bool {
         match &self.phase {
             ScanPhase::InOrder(walk) => walk.remaining.is_none(),
             ScanPhase::Sorted { runs, run, .. } => {

@@ -125,17 +125,34 @@ impl RangeStream {
 
         let bytes = || self.chunk.iter().map(Bytes::len).sum::<usize>();
         debug_assert_eq!(self.chunk_bytes, bytes(), "bytes counted, and bytes of the chunk");
+
+        // A response with a sort target must be a single chunk whenever it is one in etcd, so
+        // etcd's limit applies.
+        let target = match self.sort_target {
+            Some(_) => request_bytes_max,
+            None => request_bytes_max.min(CHUNK_BYTES.get()),
+        };
+        let keys_max = self.chunk_keys_max;
+        let is_whole = |keys: usize, bytes: usize| {
+            // A key limit of `usize::MAX` means that the client wants everything in one chunk.
+            keys >= keys_max
+                || (bytes >= target.max(CHUNK_BYTES_MAX.get()) && keys_max < usize::MAX)
+        };
+
         let before = self.chunk.len();
-        let max = self.chunk_keys_max;
-        assert!(before < max, "a chunk of at most {max} keys has {before}, and was not sent");
+        self.would_block = false;
+        if !is_whole(before, self.chunk_bytes) {
+            let records = RECORDS_PER_STEP.get().min(keys_max - before);
+            self.would_block = read_step(scan, view, records, &mut self.chunk)?.is_none();
+            self.chunk_bytes += self.chunk[before..].iter().map(Bytes::len).sum::<usize>();
+        }
 
-        let records = RECORDS_PER_STEP.get().min(max - before);
-        let read = read_step(scan, view, records, &mut self.chunk)?;
-        self.would_block = read.is_none();
-        let is_last = read == Some(true);
-        self.chunk_bytes += self.chunk[before..].iter().map(Bytes::len).sum::<usize>();
+        // A chunk waits until another key is known to follow. As in etcd, the header and the count
+        // are in the last message with keys.
+        let is_followed = is_whole(self.chunk.len(), self.chunk_bytes)
+            && scan.advance_to_next_key(view.store, RECORDS_PER_STEP.get());
 
-        if is_last {
+        if scan.is_done() {
             self.is_done = true;
             let mut result = norn_mvcc::RangeResult {
                 kvs: std::mem::take(&mut self.chunk),
@@ -155,18 +172,7 @@ impl RangeStream {
             }
             return Ok(StreamStep::Message(convert::range_last_chunk(header, &result, self.head)));
         }
-
-        // A response with a sort target must be a single chunk whenever it is one in etcd, so
-        // etcd's limit applies.
-        let target = match self.sort_target {
-            Some(_) => request_bytes_max,
-            None => request_bytes_max.min(CHUNK_BYTES.get()),
-        };
-        let is_large = self.chunk_bytes >= target.max(CHUNK_BYTES_MAX.get());
-        // A key limit of `usize::MAX` means that the client wants everything in one chunk.
-        let may_split = self.chunk_keys_max < usize::MAX;
-        let is_whole = self.chunk.len() >= self.chunk_keys_max || (is_large && may_split);
-        if !is_whole {
+        if !is_followed {
             return Ok(StreamStep::Later);
         }
 
