@@ -27,6 +27,14 @@ pub(crate) use tokens::log_index;
 /// Name of the superuser and of its role.
 pub(crate) const ROOT: &str = "root";
 
+/// The users who may no longer read what they could.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Affected<'a> {
+    All,
+    User(&'a str),
+    HoldersOf(&'a str),
+}
+
 /// Identity that comes with a call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credentials {

@@ -6,7 +6,7 @@ use norn_raft::Index;
 use prost::Message as _;
 
 use super::request::{AuthCall, AuthRequest};
-use super::{AuthStore, Caller, ROOT};
+use super::{Affected, AuthStore, Caller, ROOT};
 use crate::encoding::wire::Writer;
 use crate::{Error, Time};
 
@@ -78,16 +78,15 @@ impl AuthStore {
 }
 
 impl AuthRequest {
-    /// Whether a user may have less access after this request. A grant can narrow a permission.
-    pub(crate) fn may_revoke_access(&self) -> bool {
+    /// Who may read less after this request. A grant can narrow a permission.
+    pub(crate) fn may_revoke_access(&self) -> Option<Affected<'_>> {
         match self {
-            AuthRequest::Enable(_)
-            | AuthRequest::UserDelete(_)
-            | AuthRequest::UserChangePassword(_)
-            | AuthRequest::UserRevokeRole(_)
-            | AuthRequest::RoleDelete(_)
-            | AuthRequest::RoleGrantPermission(_)
-            | AuthRequest::RoleRevokePermission(_) => true,
+            AuthRequest::Enable(_) | AuthRequest::RoleDelete(_) => Some(Affected::All),
+            AuthRequest::UserDelete(request) => Some(Affected::User(&request.name)),
+            AuthRequest::UserChangePassword(request) => Some(Affected::User(&request.name)),
+            AuthRequest::UserRevokeRole(request) => Some(Affected::User(&request.name)),
+            AuthRequest::RoleRevokePermission(request) => Some(Affected::HoldersOf(&request.role)),
+            AuthRequest::RoleGrantPermission(request) => Some(Affected::HoldersOf(&request.name)),
             AuthRequest::Disable(_)
             | AuthRequest::Status(_)
             | AuthRequest::Authenticate(_)
@@ -97,7 +96,7 @@ impl AuthRequest {
             | AuthRequest::UserList(_)
             | AuthRequest::RoleAdd(_)
             | AuthRequest::RoleList(_)
-            | AuthRequest::RoleGet(_) => false,
+            | AuthRequest::RoleGet(_) => None,
         }
     }
 }
@@ -158,5 +157,21 @@ impl Caller {
     /// The user of the server's own requests.
     pub(crate) fn root(revision: u64) -> Caller {
         Caller { name: ROOT.to_owned(), revision }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use norn_proto::etcdserverpb as pb;
+
+    use super::*;
+
+    /// A check of all watchers would take as long as a thousand puts.
+    #[test]
+    fn grant_affects_only_the_holders_of_its_role() {
+        let grant = pb::AuthRoleGrantPermissionRequest { name: "role".to_owned(), perm: None };
+
+        let request = AuthRequest::RoleGrantPermission(grant);
+        assert_eq!(request.may_revoke_access(), Some(Affected::HoldersOf("role")));
     }
 }

@@ -16,7 +16,7 @@ use prost::Message;
 use super::permission_order;
 use super::permissions::UserPermissions;
 use super::tokens::SimpleTokens;
-use super::{Access, Caller, Login, ROOT};
+use super::{Access, Affected, Caller, Login, ROOT};
 use crate::{Error, Time};
 
 const ENABLED: &[u8] = b"authEnabled";
@@ -173,6 +173,16 @@ impl AuthStore {
     pub(crate) fn password_login(&self, caller: &Caller) -> Option<Login> {
         let user = self.users.get(&caller.name)?;
         Some(Login { name: caller.name.clone(), password: Some(user.password.clone()) })
+    }
+
+    pub(crate) fn affects(&self, affected: Affected<'_>, login: &Login) -> bool {
+        match affected {
+            Affected::All => true,
+            Affected::User(name) => login.name == name,
+            Affected::HoldersOf(role) => {
+                self.users.get(&login.name).is_some_and(|user| has_role(user, role))
+            }
+        }
     }
 
     /// The caller that `login` stands for now. `None` if its password is no longer the user's.

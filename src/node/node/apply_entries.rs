@@ -324,9 +324,9 @@ impl Node {
                 }
                 state.store_auth_changes();
 
-                if request.may_revoke_access() {
+                if let Some(affected) = request.may_revoke_access() {
                     let header = state.header();
-                    watchers.end_revoked(&mut state.auth, &header);
+                    watchers.end_revoked(&mut state.auth, affected, &header);
                 }
 
                 Ok(reply)

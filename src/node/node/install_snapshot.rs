@@ -3,6 +3,7 @@
 use norn_storage::Disk;
 
 use super::Node;
+use crate::auth::Affected;
 use crate::error::boot::BootError;
 use crate::input::NodeEvent;
 use crate::log::writes::PendingInstall;
@@ -69,7 +70,7 @@ impl Node {
         self.health.is_contradicted = false;
         self.watchers.reset();
         let header = state.header();
-        self.watchers.end_revoked(&mut state.auth, &header);
+        self.watchers.end_revoked(&mut state.auth, Affected::All, &header);
 
         log.work.recreate_identity();
         turn.emit(NodeEvent::MembersChanged);

@@ -7,7 +7,7 @@
 
 use super::{Watchers, grpc_error_text};
 use crate::Error;
-use crate::auth::{Access, AuthStore, Caller, Login};
+use crate::auth::{Access, Affected, AuthStore, Caller, Login};
 use crate::encoding::wire::Header;
 use crate::ids::StreamId;
 use crate::watch::part::{WatchOutput, WatchPart};
@@ -20,8 +20,14 @@ impl Watchers {
         }
     }
 
-    /// Checks all watchers again. Call it after a change of `auth`, and before any later event.
-    pub(crate) fn end_revoked(&mut self, auth: &mut AuthStore, header: &Header) {
+    /// Checks the watchers of the `affected` users again. Call it after a change of `auth`, and
+    /// before any later event.
+    pub(crate) fn end_revoked(
+        &mut self,
+        auth: &mut AuthStore,
+        affected: Affected<'_>,
+        header: &Header,
+    ) {
         if !auth.is_enabled() {
             return;
         }
@@ -31,6 +37,9 @@ impl Watchers {
 
         let watching = self.streams.iter().filter(|(_, state)| !state.watchers.is_empty());
         let callers: Vec<(StreamId, Option<Caller>)> = watching
+            .filter(|(_, state)| {
+                state.login.as_ref().is_none_or(|login| auth.affects(affected, login))
+            })
             .map(|(stream, state)| {
                 (*stream, state.login.as_ref().and_then(|login| auth.renew_login(login)))
             })
