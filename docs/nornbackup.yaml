@@ -16,7 +16,7 @@ spec:
       tolerations: [{operator: Exists, effect: NoSchedule}]
       containers:
       - name: follow
-        image: registry.example.com/norn/etcd:3.7.1-norn.0.6.0
+        image: registry.example.com/norn/etcd:3.7.5-norn.0.6.0
         command:
         - nornbackup
         - follow

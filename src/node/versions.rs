@@ -1,7 +1,7 @@
 //! Versions of the server and of the cluster, as etcd has them.
 
 /// The version reported to clients and members, which detect features by it.
-pub const SERVER_VERSION: &str = "3.7.1";
+pub const SERVER_VERSION: &str = "3.7.5";
 /// Highest cluster version that this server takes part in.
 pub const CLUSTER_VERSION: &str = "3.7.0";
 /// Key in the bucket `meta` for the cluster version before the first upgrade that a Norn member

@@ -310,7 +310,7 @@ async fn election(endpoints: &[String]) {
 async fn maintenance(mut client: Client, members: usize) {
     let list = client.member_list().await.expect(EXPECT_RESPONSE);
     assert_eq!(list.members().len(), members);
-    assert_eq!(client.status().await.expect(EXPECT_RESPONSE).version(), "3.7.1");
+    assert_eq!(client.status().await.expect(EXPECT_RESPONSE).version(), "3.7.5");
     assert_ne!(client.hash_kv(0).await.expect(EXPECT_RESPONSE).hash(), 0);
     client.defragment().await.expect(EXPECT_RESPONSE);
     let alarms =

@@ -12,5 +12,5 @@ pub mod table;
 pub mod temporary;
 
 /// Versions that the programs report: that of etcd's tools, and that of the API.
-pub const VERSION: &str = "3.7.1";
+pub const VERSION: &str = "3.7.5";
 pub const API_VERSION: &str = "3.7";

@@ -59,7 +59,7 @@ fn the_version_settles_at_3_7() {
                 !response.text().contains("not_decided") && response.text().contains("3.7.0");
             decided.then(|| response.json())
         });
-        assert_eq!(version["etcdserver"], "3.7.1");
+        assert_eq!(version["etcdserver"], "3.7.5");
         assert_eq!(version["etcdcluster"], "3.7.0");
         assert!(version["storage"].is_string(), "{version}");
     }
@@ -218,7 +218,7 @@ const METRICS: &[&str] = &[
     "etcd_server_proposals_pending ",
     "etcd_server_proposals_failed_total ",
     "etcd_server_quota_backend_bytes ",
-    "etcd_server_version{server_version=\"3.7.1\"} 1",
+    "etcd_server_version{server_version=\"3.7.5\"} 1",
     "etcd_server_id{server_id=\"",
     "etcd_cluster_version{cluster_version=\"3.7\"} 1",
     "etcd_network_client_grpc_sent_bytes_total ",

@@ -112,7 +112,7 @@ fn contradictory_flags_exit_1_with_reason() {
 fn help_and_version_exit_0() {
     let version = run(Command::new(server_path()).arg("--version"), TIMEOUT);
     assert!(version.status.success());
-    assert_eq!(version.stdout.lines().next(), Some("etcd Version: 3.7.1"), "{version:#?}");
+    assert_eq!(version.stdout.lines().next(), Some("etcd Version: 3.7.5"), "{version:#?}");
     let commit = format!("Norn Commit: {}", norn_server::COMMIT);
     assert!(server_is_etcd() || version.stdout.contains(&commit), "{version:#?}");
     for flag in ["--help", "-h"] {
@@ -365,7 +365,7 @@ fn request_from_other_cluster(
     stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: 0\r\n\
-         X-Etcd-Cluster-ID: abc\r\nX-Server-From: 1\r\nX-Server-Version: 3.7.1\r\n\
+         X-Etcd-Cluster-ID: abc\r\nX-Server-From: 1\r\nX-Server-Version: 3.7.5\r\n\
          X-Min-Cluster-Version: 3.0.0\r\nX-Raft-To: {member:x}\r\n\r\n"
     );
     stream.write_all(request.as_bytes()).expect("the peer port reads");

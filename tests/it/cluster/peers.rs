@@ -65,7 +65,7 @@ async fn stream_to_a_peer_that_does_not_know_the_sender_is_closed() {
     let to = header(leader).await.unwrap();
     let from = header(peer).await.unwrap().member_id;
     cluster.servers[peer].kill();
-    let ids = format!("X-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: {:x}\r\n", to.cluster_id);
+    let ids = format!("X-Server-Version: 3.7.5\r\nX-Etcd-Cluster-ID: {:x}\r\n", to.cluster_id);
     let mut stream = TcpStream::connect(cluster.servers[leader].peer_address()).unwrap();
     let request = format!(
         "GET /raft/stream/message/{from:x} HTTP/1.1\r\nHost: norn\r\nConnection: close\r\n{ids}\
@@ -119,7 +119,7 @@ async fn rejected_raft_stream_has_status_and_version_header() {
         let to = format!("{:x}", ids[leader]);
         let headers = [
             ("X-Server-From", from.as_str()),
-            ("X-Server-Version", "3.7.1"),
+            ("X-Server-Version", "3.7.5"),
             ("X-Min-Cluster-Version", "3.0.0"),
             ("X-Etcd-Cluster-ID", cluster.as_str()),
             ("X-Raft-To", to.as_str()),
@@ -135,7 +135,7 @@ async fn rejected_raft_stream_has_status_and_version_header() {
     ] {
         let response = send(ids[removed], cluster_id, path);
         assert_eq!(response.status, status, "{path}: {}", response.text());
-        assert_eq!(response.header("x-server-version"), Some("3.7.1"), "{path}");
+        assert_eq!(response.header("x-server-version"), Some("3.7.5"), "{path}");
     }
 }
 

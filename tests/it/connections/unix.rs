@@ -40,7 +40,7 @@ fn client_socket_replaces_stale_file() {
     });
     let response = http_get(&path, "/version");
     assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
-    assert!(response.contains("\"etcdserver\":\"3.7.1\""), "{response}");
+    assert!(response.contains("\"etcdserver\":\"3.7.5\""), "{response}");
     let stream = UnixStream::connect(&path).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     RawH2Connection::handshake(stream).assert_ping_acked();

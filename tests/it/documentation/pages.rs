@@ -299,7 +299,7 @@ fn kubeadm_command(page: &mut Page, kubeadm: &Path) -> String {
          KUBEADM_INIT_DRYRUN_DIR=manifests {kubeadm} init phase etcd local --dry-run --config kubeadm.yaml"
     ));
     let manifest = page.sh("cat $(find manifests -name etcd.yaml)");
-    assert!(manifest.contains("image: registry.example.com/norn/etcd:3.7.1-norn."), "{manifest}");
+    assert!(manifest.contains("image: registry.example.com/norn/etcd:3.7.5-norn."), "{manifest}");
     let words = manifest.lines().skip_while(|line| line.trim() != "- command:").skip(1);
     let words: Vec<&str> = words.map_while(|line| line.strip_prefix("    - ")).collect();
     // Both client URLs become the same one.

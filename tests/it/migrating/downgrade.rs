@@ -78,7 +78,7 @@ async fn a_downgrade_is_validated_enabled_and_canceled() {
         assert_refused(downgrade(&client, action, "3.6").await, Code::InvalidArgument, invalid);
     }
     let status = client.status().await.unwrap();
-    assert_eq!((status.version.as_str(), status.downgrade_info), ("3.7.1", Some(target)));
+    assert_eq!((status.version.as_str(), status.downgrade_info), ("3.7.5", Some(target)));
 
     // The leader may have raised the version again before this response.
     downgrade(&client, Cancel, "nonsense").await.unwrap();

@@ -120,7 +120,7 @@ async fn held_version_allows_a_rolling_rollback() {
         switch_to_norn(server, if index == 0 { &["--max-cluster-version=3.5"] } else { &[] });
     }
     assert_eq!(get(&cluster.servers[0].peer_address(), "/version").json()["etcdserver"], "3.5.0");
-    assert_eq!(cluster.servers[0].client().status().await.unwrap().version, "3.7.1");
+    assert_eq!(cluster.servers[0].client().status().await.unwrap().version, "3.7.5");
     write(&cluster, "norn").await;
     for index in 0..3 {
         let server = &mut cluster.servers[index];

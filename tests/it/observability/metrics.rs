@@ -168,7 +168,7 @@ async fn metric_families_match_etcd_exactly() {
         ("etcd_server_request_duration_seconds_count{success=\"true\",type=\"Put\"}", 3.0),
         ("etcd_server_request_duration_seconds_count{success=\"true\",type=\"Range\"}", 1.0),
         ("etcd_server_client_requests_total{client_api_version=\"unknown\",type=\"unary\"}", 4.0),
-        ("etcd_server_version{server_version=\"3.7.1\"}", 1.0),
+        ("etcd_server_version{server_version=\"3.7.5\"}", 1.0),
         ("etcd_server_feature_enabled{name=\"FastLeaseKeepAlive\",stage=\"BETA\"}", 1.0),
     ] {
         assert_eq!(page.samples.get(sample), Some(&value), "{sample}");

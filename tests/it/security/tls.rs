@@ -292,7 +292,7 @@ fn tls_port_serves_http_and_survives_plaintext() {
     server.wait_log("first record does not look like a TLS handshake");
     for (path, text) in [
         ("/health", "{\"health\":\"true\",\"reason\":\"\"}"),
-        ("/version", "\"etcdserver\":\"3.7.1\""),
+        ("/version", "\"etcdserver\":\"3.7.5\""),
         ("/metrics", "etcd_server_has_leader 1"),
     ] {
         let response = https_get(&server.client_address(), &ours.file, None, path).unwrap();
@@ -463,7 +463,7 @@ async fn peer_tls_supports_replication_snapshots_and_joins() {
     let address = cluster.servers[leader].peer_address();
     let stranger = other.issue("member2");
     let fetch = |own| https_get(&address, &ours.file, own, "/version");
-    assert!(fetch(Some(&pair)).unwrap().contains("\"etcdserver\":\"3.7.1\""));
+    assert!(fetch(Some(&pair)).unwrap().contains("\"etcdserver\":\"3.7.5\""));
     assert!(fetch(None).is_err() && fetch(Some(&stranger)).is_err());
     for text in ["tls: client didn't provide a certificate", "signed by unknown authority"] {
         let line = cluster.servers[leader].wait_log(text);

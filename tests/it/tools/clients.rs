@@ -145,7 +145,7 @@ fn etcdctl_shows_members_and_endpoints() {
     assert!(health.starts_with(&start), "{health}");
     let status = ctl.ok(&["endpoint", "status"]);
     let fields: Vec<&str> = status.trim_end().split(", ").collect();
-    assert_eq!((fields[0], fields[2]), (ctl.endpoints.as_str(), "3.7.1"), "{status}");
+    assert_eq!((fields[0], fields[2]), (ctl.endpoints.as_str(), "3.7.5"), "{status}");
     assert_eq!(fields[8..10], ["true", "false"], "{status}");
     let hash = ctl.ok(&["endpoint", "hashkv"]);
     assert_eq!(hash, format!("{}, 1084519789, 1\n", ctl.endpoints));
