@@ -56,6 +56,10 @@ pub(crate) enum TimeError {
     ImpossibleOffset,
     #[error("that date is on another day of the week: correct one of them")]
     WrongWeekday,
+    #[error("that time zone has another offset at that time: correct or remove one of them")]
+    WrongOffset,
+    #[error("M may mean months or minutes: write m for minutes, or the number of days, as in 30d")]
+    MonthOrMinute,
     #[error("expected a positive duration, such as 30s, 1h30m or 7d")]
     InvalidDuration,
 }
@@ -67,7 +71,8 @@ pub(crate) fn parse_target(
     local_zone: impl FnOnce() -> Result<TimeZone, jiff::Error>,
 ) -> Result<Target, TimeError> {
     let words: Vec<&str> = norn_go::text::trim(text).split_whitespace().collect();
-    let text = words.join(" ").to_lowercase();
+    let typed = words.join(" ");
+    let text = typed.to_lowercase();
 
     if text == "latest" {
         return Ok(Target::Latest);
@@ -77,6 +82,10 @@ pub(crate) fn parse_target(
         return revision.map(Target::Revision).ok_or(TimeError::UnknownForm);
     }
     if let Some(age) = text.strip_suffix(" ago") {
+        if typed.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "M") {
+            return Err(TimeError::MonthOrMinute);
+        }
+
         let age = u64::try_from(parse_duration(age)?.as_millis()).unwrap_or(u64::MAX);
         return Ok(Target::Time(Timestamp(now.0.saturating_sub(age))));
     }
@@ -103,6 +112,14 @@ fn parse_time(
     let is_utc = name.is_some_and(|name| UTC_NAMES.contains(&name));
     let zone = match (parsed.offset(), name) {
         (Some(offset), _) if is_utc && !offset.is_zero() => return Err(TimeError::UnknownForm),
+        (Some(offset), Some(name)) if name.contains('/') => {
+            let zone = TimeZone::get(name).map_err(TimeError::UnknownZone)?;
+            let instant = offset.to_timestamp(datetime).map_err(|_| TimeError::UnknownForm)?;
+
+            return (zone.to_offset(instant) == offset)
+                .then_some(instant)
+                .ok_or(TimeError::WrongOffset);
+        }
         (Some(offset), _) if is_zone_offset(offset.seconds()) => Ok(offset.to_time_zone()),
         (Some(_), _) => return Err(TimeError::ImpossibleOffset),
         (None, _) if is_utc => Ok(TimeZone::UTC),
@@ -221,6 +238,15 @@ mod tests {
         parse_target(text, Timestamp(INSTANT + 600_000), || {
             TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3")
         })
+    }
+
+    #[test]
+    fn ambiguous_unit_and_contradicting_offset_are_refused() {
+        assert!(matches!(parse("1M ago"), Err(TimeError::MonthOrMinute)));
+        assert!(matches!(
+            parse("2026-12-25T14:05+02:00[Europe/Berlin]"),
+            Err(TimeError::WrongOffset)
+        ));
     }
 
     #[test]
