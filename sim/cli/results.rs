@@ -91,7 +91,8 @@ struct TestFailure<'a> {
     report: String,
 }
 
-pub(crate) fn to_junit(results: &[SeedResult]) -> String {
+/// An `error` of the sweep itself becomes one more failed case, so that the report is not green.
+pub(crate) fn to_junit(results: &[SeedResult], error: Option<&str>) -> String {
     // XML cannot hold most control characters, not even escaped.
     let is_forbidden = |letter: char| letter.is_control() && letter != '\n';
 
@@ -107,11 +108,37 @@ pub(crate) fn to_junit(results: &[SeedResult]) -> String {
         command: &seed.command,
     });
 
+    let sweep = error.map(|error| TestCase {
+        tier: "sweep",
+        name: "sweep",
+        seconds: 0.0,
+        failure: Some(TestFailure {
+            kind: "simulator-error",
+            message: "the sweep is incomplete",
+            report: error.replace(is_forbidden, "\u{fffd}"),
+        }),
+        command: "",
+    });
+    let testcase: Vec<TestCase<'_>> = cases.chain(sweep).collect();
+
     let suite = TestSuite {
         name: "norn-sim",
-        tests: results.len(),
-        failures: results.iter().filter(|seed| seed.report.is_some()).count(),
-        testcase: cases.collect(),
+        tests: testcase.len(),
+        failures: testcase.iter().filter(|case| case.failure.is_some()).count(),
+        testcase,
     };
     quick_xml::se::to_string(&suite).expect("plain data has an XML form")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_of_an_unfinished_sweep_has_a_failure() {
+        let report = to_junit(&[], Some("killed"));
+
+        assert!(report.contains(r#"tests="1" failures="1""#), "{report}");
+        assert!(to_junit(&[], None).contains(r#"failures="0""#));
+    }
 }

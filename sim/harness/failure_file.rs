@@ -63,8 +63,13 @@ impl SavedFailure {
         }
     }
 
+    /// Replaces the file atomically, so that an interruption leaves the previous case.
     pub fn write(&self, file: &Path) -> Result<(), String> {
-        std::fs::write(file, self.encode()).map_err(|e| format!("{}: {e}", file.display()))
+        let partial = file.with_added_extension("part");
+        let written = std::fs::write(&partial, self.encode());
+
+        let renamed = written.and_then(|()| std::fs::rename(&partial, file));
+        renamed.map_err(|e| format!("{}: {e}", file.display()))
     }
 
     /// # Errors

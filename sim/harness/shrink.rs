@@ -41,9 +41,11 @@ pub struct Search<C, R> {
     pub stats: Stats,
     pub invariant: String,
     pub runs: usize,
-    /// Describes a case. If it is set, every gain is printed.
-    pub describe: Option<fn(&C, &Stats) -> String>,
+    pub on_gain: OnGain<C>,
 }
+
+/// Is told of each smaller case, with its result, the number of its run and what was reduced.
+pub type OnGain<C> = Box<dyn FnMut(&C, &CaseResult, usize, &str) -> Result<(), String>>;
 
 impl<C: Clone + PartialEq, R: Fn(&C) -> Result<CaseResult, String>> Search<C, R> {
     /// Runs `case`. Returns `None` if it violates no invariant.
@@ -59,7 +61,7 @@ impl<C: Clone + PartialEq, R: Fn(&C) -> Result<CaseResult, String>> Search<C, R>
             stats,
             invariant,
             runs: 1,
-            describe: None,
+            on_gain: Box::new(|_, _, _, _| Ok(())),
         }))
     }
 
@@ -137,11 +139,9 @@ impl<C: Clone + PartialEq, R: Fn(&C) -> Result<CaseResult, String>> Search<C, R>
         }
 
         self.events_max = self.events_max.min(events + events / GROWTH_DIVISOR);
+        (self.on_gain)(&case, &ran, self.runs, what)?;
         self.best = case;
         self.stats = ran.stats;
-        if let Some(describe) = self.describe {
-            println!("run {:3}, {what}: {}", self.runs, describe(&self.best, &self.stats));
-        }
         Ok(true)
     }
 }
@@ -167,10 +167,15 @@ mod tests {
     fn shrunk_case_is_never_longer_than_the_original_and_does_not_creep_back() {
         let mut search = Search::begin(&1_000, Budget::new(10, None), run).unwrap().unwrap();
 
+        let (gains, reported) = std::sync::mpsc::channel();
+        search.on_gain =
+            Box::new(move |case, _, _, _| gains.send(*case).map_err(|e| e.to_string()));
+
         let attempts = [(1_001, false), (500, true), (550, true), (551, false)];
         for (events, is_accepted) in attempts {
             assert_eq!(search.attempt("events", |case| *case = events), Ok(is_accepted));
         }
         assert_eq!(search.best, 550);
+        assert!(reported.try_iter().eq([500, 550]));
     }
 }

@@ -27,8 +27,19 @@ pub(super) fn shrink(args: &Args) -> Result<RunStatus, String> {
     let original_size = describe_size(&case, &search.stats);
     if !args.is_quiet {
         println!("run   1: {original_size}");
-        search.describe = Some(describe_size);
     }
+
+    // Each gain is saved at once, so that a search that is interrupted keeps its best case.
+    let name = args.out.clone().unwrap_or_else(|| format!("{}.case", case.name()));
+    let file = PathBuf::from(name);
+    let (is_quiet, saved_to) = (args.is_quiet, file.clone());
+    search.on_gain = Box::new(move |case, ran, run, what| {
+        SavedFailure::new(case.flags(), ran, built_commit()).write(&saved_to)?;
+        if !is_quiet {
+            println!("run {run:3}, {what}: {}", describe_size(case, &ran.stats));
+        }
+        Ok(())
+    });
     crate::cli::shrink::shrink(&mut search)?;
 
     let Search { best: shrunk, stats, invariant, runs, .. } = search;
@@ -46,8 +57,6 @@ pub(super) fn shrink(args: &Args) -> Result<RunStatus, String> {
     }
     println!("from {original_size}\n  to {} in {runs} runs", describe_size(&shrunk, &stats));
 
-    let name = args.out.clone().unwrap_or_else(|| format!("{}.case", case.name()));
-    let file = PathBuf::from(name);
     SavedFailure::new(shrunk.flags(), &ran, built_commit()).write(&file)?;
     println!("replay: cargo sim replay {}", file.display());
     Ok(RunStatus::Pass)

@@ -19,6 +19,8 @@ use crate::cli::runner::Runner;
 use crate::components::raft::RUNS_PER_SEED;
 use crate::run_plan::case::{Case, Tier};
 
+const UNFINISHED: &str = "the sweep has not finished: it is still running, or was killed";
+
 /// One seed in this many is rerun in another process, to check determinism.
 const RERUN_ONE_IN: usize = 10;
 /// The same share for the core tier, whose runs are cheaper than a process.
@@ -60,8 +62,8 @@ pub(super) fn sweep(args: &Args) -> Result<RunStatus, String> {
         std::fs::create_dir_all(dir).map_err(|error| format!("{dir}: {error}"))?;
     }
 
-    // A path that cannot be written must not cost a whole sweep.
-    write_junit(args, &[])?;
+    // A sweep that is killed leaves this report. A path that cannot be written shows now, too.
+    write_junit(args, &[], Some(UNFINISHED))?;
 
     let started = Instant::now();
     let totals = Mutex::new(SweepTotals::default());
@@ -86,17 +88,19 @@ pub(super) fn sweep(args: &Args) -> Result<RunStatus, String> {
     progress.clear();
 
     let totals = totals.into_inner().expect("the mutex is not poisoned");
-    write_junit(args, &totals.results)?;
+
+    // A sweep whose time ended before any run has shown nothing, and must not pass.
+    let is_empty = swept.is_ok() && totals.ran == 0;
+    let swept =
+        if is_empty { Err("--time has ended before the first run".to_owned()) } else { swept };
+
+    write_junit(args, &totals.results, swept.as_ref().err().map(String::as_str))?;
     swept?;
 
     if is_text {
         totals.print(args, started.elapsed().as_secs_f64());
     }
 
-    // A sweep whose time ended before any run has shown nothing, and must not pass.
-    if totals.ran == 0 {
-        return Err("--time has ended before the first run".to_owned());
-    }
     Ok(totals.exit.unwrap_or(RunStatus::Pass))
 }
 
@@ -143,10 +147,10 @@ fn report_case(args: &Args, case: &Case, ran: &CaseResult) -> Result<(), String>
     Ok(())
 }
 
-fn write_junit(args: &Args, results: &[SeedResult]) -> Result<(), String> {
+fn write_junit(args: &Args, results: &[SeedResult], error: Option<&str>) -> Result<(), String> {
     let Some(file) = &args.junit else { return Ok(()) };
 
-    std::fs::write(file, results::to_junit(results))
+    std::fs::write(file, results::to_junit(results, error))
         .map_err(|error| format!("--junit {file}: {error}"))
 }
 

@@ -133,10 +133,11 @@ fn sweep_reports_its_seed_counts() {
     assert_eq!(last_line(&swept), "passed 2 of 2");
 
     assert_output(&run_sim(&["sweep", "--seeds", "4..4"], &dir), 6, "no seeds to run");
-    assert_output(&run_sim(&["sweep", "--seeds", "0..9", "--time", "0"], &dir), 6, "passed 0 of 0");
 
-    let without_totals = run_sim(&["sweep", "--time", "0", "--format", "json"], &dir);
-    assert_output(&without_totals, 6, "before the first run");
+    for format in ["text", "json"] {
+        let empty = run_sim(&["sweep", "--time", "0", "--format", format], &dir);
+        assert_output(&empty, 6, "before the first run");
+    }
 }
 
 #[test]
