@@ -1,11 +1,11 @@
 //! Standard input as text: prompts, passwords and typed commands.
 
-use std::fs::File;
 use std::io::{self, BufRead, Cursor, IsTerminal as _, Read, Write as _};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use norn_go::text::{self, LineDecoder};
-use rustix::termios::{self, LocalModes, OptionalActions};
+use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
+use signal_hook::consts::SIGINT;
 
 fn read_whole_line() -> io::Result<String> {
     // Only the first line shows the encoding, so all readers share the decoder.
@@ -54,30 +54,67 @@ impl Read for Text {
 /// # Errors
 /// The prompt cannot be written, or the password cannot be read.
 pub fn read_password(prompt: &str) -> io::Result<String> {
+    let silence = io::stdin().is_terminal().then(Silence::begin).transpose()?;
+
     print!("{prompt}");
     io::stdout().flush()?;
 
-    if !io::stdin().is_terminal() {
-        return read_line();
-    }
-    // rpassword can use only the controlling terminal, which a command under `su -c` lacks.
-    if File::open("/dev/tty").is_ok() {
-        rpassword::read_password()
-    } else {
-        read_line_without_echo()
+    let Some(silence) = silence else { return read_line() };
+    match silence.wait_for_line()? {
+        Typed::Line => read_line(),
+        Typed::Nothing => Ok(String::new()),
+        Typed::Interrupt => {
+            signal_hook::low_level::raise(SIGINT)?;
+            Err(io::ErrorKind::Interrupted.into())
+        }
     }
 }
 
-fn read_line_without_echo() -> io::Result<String> {
-    let original = termios::tcgetattr(io::stdin())?;
-    let mut quiet = original.clone();
-    quiet.local_modes.remove(LocalModes::ECHO);
-    quiet.local_modes.insert(LocalModes::ECHONL);
+enum Typed {
+    Line,
+    /// The end of the input.
+    Nothing,
+    Interrupt,
+}
 
-    termios::tcsetattr(io::stdin(), OptionalActions::Now, &quiet)?;
-    let line = read_line();
-    termios::tcsetattr(io::stdin(), OptionalActions::Now, &original)?;
-    line
+/// A terminal that does not echo. It passes on every other character, such as a tab.
+struct Silence {
+    original: Termios,
+}
+
+impl Silence {
+    fn begin() -> io::Result<Silence> {
+        let original = termios::tcgetattr(io::stdin())?;
+        let mut silent = original.clone();
+        silent.local_modes.remove(LocalModes::ECHO);
+        silent.local_modes.insert(LocalModes::ECHONL);
+
+        // Ctrl-C ends the line instead of the process, which could not restore the echo then.
+        silent.local_modes.remove(LocalModes::ISIG);
+        silent.special_codes[SpecialCodeIndex::VEOL] =
+            original.special_codes[SpecialCodeIndex::VINTR];
+
+        termios::tcsetattr(io::stdin(), OptionalActions::Now, &silent)?;
+        Ok(Silence { original })
+    }
+
+    /// Waits for a line, which stays in the buffer, and restores the echo.
+    fn wait_for_line(self) -> io::Result<Typed> {
+        let interrupt = self.original.special_codes[SpecialCodeIndex::VINTR];
+
+        Ok(match io::stdin().lock().fill_buf()?.last() {
+            None => Typed::Nothing,
+            Some(last) if *last == interrupt => Typed::Interrupt,
+            Some(_) => Typed::Line,
+        })
+    }
+}
+
+impl Drop for Silence {
+    fn drop(&mut self) {
+        // A terminal that has gone needs no echo.
+        let _ = termios::tcsetattr(io::stdin(), OptionalActions::Now, &self.original);
+    }
 }
 
 /// Prints `prompt`, and reads a line. Only `y` and `yes` confirm, in any case. The end of the input

@@ -145,7 +145,7 @@ fn password_is_read_without_echo_from_a_terminal_that_does_not_control_the_proce
     use rustix::pty::{self, OpenptFlags};
     use rustix::termios::{LocalModes, tcgetattr};
 
-    let mut server = prepare_with_password_file(b"secret");
+    let mut server = prepare_with_password_file(b"with\ttab");
     server.try_start().unwrap();
 
     let keyboard =
@@ -164,12 +164,19 @@ fn password_is_read_without_echo_from_a_terminal_that_does_not_control_the_proce
 
     until("the echo is off", TIMEOUT, || (!has_echo()).then_some(()));
     let mut keyboard = File::from(keyboard);
-    keyboard.write_all(b"secret\n").unwrap();
+    keyboard.write_all(b"with\ttab\n").unwrap();
 
     assert_eq!(finish(child, TIMEOUT, "nornctl").ok(), "Password: OK\n");
     assert!(has_echo());
 
     let mut echoed = String::new();
-    BufReader::new(keyboard).read_line(&mut echoed).unwrap();
+    BufReader::new(&keyboard).read_line(&mut echoed).unwrap();
     assert_eq!(echoed, "\r\n");
+
+    let child = command.spawn().unwrap();
+    until("the echo is off again", TIMEOUT, || (!has_echo()).then_some(()));
+    keyboard.write_all(b"\x03").unwrap();
+
+    assert!(!finish(child, TIMEOUT, "nornctl").status.success());
+    assert!(has_echo(), "Ctrl-C leaves the echo off");
 }
