@@ -3,6 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use crate::dns;
+
 /// Why a text is not `host:port`. The messages are Go's.
 #[derive(Debug, thiserror::Error)]
 enum AddressError {
@@ -24,7 +26,17 @@ pub(crate) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     // A zone selects an interface only for a link-local address. glibc rejects it on others.
     let is_routable = |ip: &str| ip.parse().is_ok_and(|ip: Ipv6Addr| !ip.is_unicast_link_local());
     let host = host.split_once('%').map(|(ip, _)| ip).filter(|ip| is_routable(ip)).unwrap_or(host);
-    Ok(tokio::net::lookup_host((host, port)).await?.map(canonical).collect())
+    let error = match tokio::net::lookup_host((host, port)).await {
+        Ok(found) => return Ok(found.map(canonical).collect()),
+        Err(error) => error,
+    };
+
+    let host = host.to_owned();
+    let found = tokio::task::spawn_blocking(move || dns::addresses_by_tcp(&host)).await?;
+    if found.is_empty() {
+        return Err(error);
+    }
+    Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
 /// Like [`resolve`], for dialing: an unspecified address stands for this machine, in either family.
