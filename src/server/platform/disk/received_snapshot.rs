@@ -13,6 +13,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::FileReader;
 use super::writer::{free_unlinked, start_writeback};
+use crate::platform::os;
 use crate::platform::received_file::{ReceivedFile, TEMPORARY_PREFIX, TemporaryFile};
 
 /// Bytes that are handed to a blocking thread at a time. While it writes them as many more are
@@ -93,6 +94,11 @@ pub(crate) async fn extend_checksum(
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened?,
         };
+
+        // After a failed sync, the page cache keeps bytes that the disk lacks, and marks them as
+        // written. An earlier process may have left such bytes, so the disk must be read.
+        os::advise_not_needed(&file, 0, usize::try_from(len).unwrap_or(usize::MAX));
+
         let mut file = BufReader::with_capacity(BATCH_BYTES, file.take(len));
         let mut checksum = crc32c::Crc32cWriter::new_with_seed(io::sink(), checksum);
 
