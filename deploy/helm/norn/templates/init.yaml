@@ -16,8 +16,9 @@ spec:
       containers:
         - name: init
           {{- include "norn.image" $ | nindent 10 }}
-          # The first command fails if the claims already have a cluster.
-          command: [sh, -c, "nornctl init --command-timeout=24h || nornctl endpoint health --command-timeout=5m"]
+          # `helm rollback` creates this job again, perhaps after the volumes were lost. So it must start within an hour of its rendering.
+          # `nornctl init` fails if the claims already have a cluster.
+          command: [sh, -c, "[ $(date +%s) -lt {{ add (now | unixEpoch) 3600 }} ] && nornctl init --command-timeout=24h || nornctl endpoint health --command-timeout=5m"]
           env:
             - {name: ETCDCTL_ENDPOINTS, value: "{{ include "norn.clientScheme" $ }}://{{ include "norn.name" $ }}-0.{{ include "norn.memberDomain" $ }}:2379"}
             {{- include "norn.clientEnvironment" $ | trim | nindent 12 }}
