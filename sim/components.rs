@@ -7,13 +7,15 @@
 //! | tier | components |
 //! |---|---|
 //! | core | [`raft`], [`revision_log`], and the subsystems of the [`node`] |
-//! | cluster | `protocols`, `services`, and `snapshots` between whole servers |
+//! | cluster | `protocols`, `services`, and the `snapshots` and `protections` of whole servers |
 
 #[cfg(madsim)]
 #[macro_use]
 pub(crate) mod protocols;
 
 pub(crate) mod node;
+#[cfg(madsim)]
+pub(crate) mod protections;
 pub(crate) mod raft;
 pub(crate) mod revision_log;
 #[cfg(madsim)]
@@ -30,4 +32,5 @@ pub(crate) fn run_in_cluster_tier(
     protocols::run_all(options, runs);
     services::run(options, runs);
     snapshots::run(options, runs);
+    protections::run(options, runs);
 }

@@ -140,7 +140,7 @@ impl Channel {
     }
 
     pub(crate) fn is_grpc(&self) -> bool {
-        self.style.entry == Entry::Grpc
+        self.style.is_grpc()
     }
 
     /// The same connection, with another caller's token or none.

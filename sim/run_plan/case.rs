@@ -28,7 +28,7 @@ impl Tier {
     pub fn small_run_count(self) -> usize {
         match self {
             Tier::Core => 103,
-            Tier::Cluster => 128,
+            Tier::Cluster => 132,
         }
     }
 }

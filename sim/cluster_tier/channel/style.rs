@@ -23,6 +23,8 @@ pub(crate) struct Style {
     pub(super) connection_window: u32,
     pub(super) frame_bytes_max: u32,
     pub(super) header_table_bytes: u32,
+    /// Whether every call uses gzip, as after that option of a client's connection.
+    pub(super) compresses_all: bool,
     /// Whether calls differ from each other, by this seed.
     pub(super) varies_calls: bool,
     pub(super) seed: u64,
@@ -49,9 +51,11 @@ impl Style {
         connection_window: 65_535,
         frame_bytes_max: 16 << 10,
         header_table_bytes: 4_096,
+        compresses_all: false,
         varies_calls: false,
         seed: 0,
     };
+    pub(crate) const GZIP: Style = Style { compresses_all: true, ..Style::PLAIN };
     pub(crate) const JSON: Style = Style { entry: Entry::Json, ..Style::PLAIN };
 
     /// Draws the style of a connection to a machine.
@@ -71,9 +75,14 @@ impl Style {
             connection_window: *rng.pick(&[65_535, 4 << 20]),
             frame_bytes_max: *rng.pick(&[16 << 10, 1 << 20]),
             header_table_bytes: *rng.pick(&[4_096, 4_096, 64, 0]),
+            compresses_all: rng.chance_permille(100),
             varies_calls: rng.chance_permille(500),
             seed: rng.next(),
         }
+    }
+
+    pub(crate) fn is_grpc(&self) -> bool {
+        self.entry == Entry::Grpc
     }
 
     /// For calls that the JSON gateway does not have, and for concurrent calls.
@@ -83,10 +92,10 @@ impl Style {
 
     pub(super) fn draw_call(&self, rng: &mut Rng) -> CallStyle {
         if !self.varies_calls {
-            return CallStyle::default();
+            return CallStyle { is_compressed: self.compresses_all, ..CallStyle::default() };
         }
         CallStyle {
-            is_compressed: rng.chance_permille(30),
+            is_compressed: rng.chance_permille(30) || self.compresses_all,
             requires_leader: rng.chance_permille(300),
             metadata_bytes: match rng.below(100) {
                 0 => 30_000,

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use madsim::time::{sleep, timeout};
 use norn_harness::fault_log::{MachineFault, OPEN_ENDED};
+use norn_node::Config;
+use norn_server::platform::runtime::simulated as world;
+use norn_storage::DiskRead as _;
 
 use super::{Context, POLL_INTERVAL, Scenario, Stop, can_repair, crash};
 use crate::cluster_tier::rot;
@@ -16,6 +19,7 @@ use crate::run_plan::options::Options;
 
 /// Time for two comparisons, and for a few attempts to fetch a snapshot.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(90);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const DOWN_US: u64 = 500_000;
 /// The time within which a member finds the contradiction, and repairs its store.
 const REPAIR_MS_MAX: u64 = 4_000;
@@ -42,6 +46,16 @@ async fn run(Context { member, mut rng, .. }: Context) -> Result<(), Stop> {
         return Ok(());
     }
 
+    // A copy of a store is no witness until all members have agreed once.
+    let agreed = timeout(AGREEMENT_TIMEOUT, async {
+        while has_copy_among_peers(member) {
+            sleep(POLL_INTERVAL).await;
+        }
+    });
+    if agreed.await.is_err() || !rot::is_bearable(&state) {
+        return Ok(());
+    }
+
     falsify_hash(member);
     state.log_fault(member, MachineFault::BadDisk, OPEN_ENDED);
 
@@ -62,7 +76,19 @@ async fn run(Context { member, mut rng, .. }: Context) -> Result<(), Stop> {
 
     // The faults may have left no majority to contradict it. It must then serve again by itself.
     state.members.borrow_mut()[member].has_false_hash = false;
-    result.map_err(|_| Stop::Failed("it has kept its store".to_owned()))
+    if result.is_err() && !has_copy_among_peers(member) {
+        return Err(Stop::Failed("it has kept its store".to_owned()));
+    }
+    Ok(())
+}
+
+fn has_copy_among_peers(member: usize) -> bool {
+    let is_copy = |host: usize| {
+        let record = world::disk_of(host).read_at(&Config::offline().provenance_file(), 0, 100);
+        record.is_ok_and(|record| String::from_utf8_lossy(&record).contains(r#""is_copy":true"#))
+    };
+
+    state().running_voters().into_iter().filter(|host| *host != member).any(is_copy)
 }
 
 fn falsify_hash(member: usize) {

@@ -29,8 +29,12 @@ const KINDS: &[(&str, usize, Range<u64>, bool)] = if cfg!(madsim) {
         ("locks", 124, 5..6, false),
         ("the proxy", 124, 6..7, true),
         ("snapshots", 125, 1..2, true),
-        ("controller", 126, 6..7, true),
-        ("accidents", 127, 1..2, true),
+        ("one-way links", 126, 1..2, true),
+        ("imports", 127, 1..2, true),
+        ("added again", 128, 1..2, true),
+        ("encodings", 129, 1..2, false),
+        ("controller", 130, 6..7, true),
+        ("accidents", 131, 1..2, true),
     ]
 } else {
     &[

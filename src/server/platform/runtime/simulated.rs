@@ -318,6 +318,15 @@ pub fn reject(links: impl IntoIterator<Item = (Host, Host)>) {
     with_world(|world| links.into_iter().for_each(|(a, b)| world.net.reject(a, b)));
 }
 
+/// Keeps other machines from connecting to this one, as NAT does. Its own connections work, and so
+/// do those of the simulation's clients. `None` ends that.
+pub fn hide(host: Host, hiding: Option<net::Hiding>) {
+    with_world(|world| match hiding {
+        Some(hiding) => world.net.hidden.insert(host, hiding),
+        None => world.net.hidden.remove(&host),
+    });
+}
+
 /// Repairs all links.
 pub fn heal_links() {
     with_world(|world| world.net.heal(world.fate.as_mut()));

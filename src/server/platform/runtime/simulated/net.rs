@@ -47,12 +47,20 @@ struct ListenQueue {
     waker: Option<Waker>,
 }
 
+/// What happens to another machine's attempt to connect to a hidden one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hiding {
+    Refuses,
+    Drops,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Net {
     connections: BTreeMap<u64, Connection>,
     listening: BTreeMap<SocketAddr, ListenQueue>,
     cut: BTreeSet<(Host, Host)>,
     rejecting: BTreeSet<(Host, Host)>,
+    pub(super) hidden: BTreeMap<Host, Hiding>,
     /// Pending corruption per link. It waits for data in which the reader can detect it.
     pending_corruption: BTreeMap<(Host, Host), Corruption>,
     opened: u64,
@@ -304,9 +312,14 @@ impl Stream {
             madsim::time::sleep(link_delay(own_host, host)).await;
             // `None` means no response, and `Some(None)` that the connection is refused.
             let reached = with_world(|world| {
-                if world.net.rejecting.contains(&(own_host, host)) {
+                let hiding = world.net.hidden.get(&host).filter(|_| own_host != SIMULATOR_HOST);
+                if hiding == Some(&Hiding::Drops) {
+                    return None;
+                }
+                if hiding.is_some() || world.net.rejecting.contains(&(own_host, host)) {
                     return Some(None);
                 }
+
                 let is_connected =
                     !world.net.is_cut(own_host, host) && !world.net.is_cut(host, own_host);
                 let is_powered = world.machines.get(host).is_some_and(|machine| machine.is_powered);
