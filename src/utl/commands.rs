@@ -156,6 +156,7 @@ fn export(line: &CommandLine) -> CommandResult {
         ));
     }
 
+    let guard = from.data_dir.join(norn_node::ETCD_GUARD_FILE);
     let exported = export::export(from, &to, lock_timeout(line), target);
     let exported = exported.map_err(command_error)?;
     ownership::log_ownership(&to);
@@ -166,6 +167,11 @@ fn export(line: &CommandLine) -> CommandResult {
         exported.revision,
         exported.version.as_deref().unwrap_or("3.5")
     );
+
+    if guard.exists() {
+        let text = "if the export replaces the old directory `member`, then remove this file, which keeps etcd out";
+        log::line("info", text, &[("path", &guard.display().to_string())]);
+    }
     Ok(())
 }
 

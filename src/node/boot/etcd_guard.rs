@@ -11,7 +11,7 @@ use crate::marker::write_marker;
 pub const ETCD_GUARD_FILE: &str = "proxy";
 
 const TEXT: &str = "This file keeps etcd from starting on Norn's data, which it cannot read.
-To go back to etcd: nornutl export
+To go back to etcd: nornutl export. Remove this file once the export has replaced member.
 To make a backup: nornctl snapshot save FILE
 ";
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_storage::placeholder::{SNAPSHOT_OFFSET, TEXT};
-use norn_tests::command::{Output, etcdutl, find_tool, nornctl_path, run};
+use norn_tests::command::{Output, etcdutl, nornctl_path, run};
 use norn_tests::{Cluster, Server, ServerSetup};
 
 use crate::backup_and_repair::offline::{assert_has_keys, fill, nornutl};
@@ -61,19 +61,6 @@ async fn archive_of_a_running_members_directory_restores() {
     run(Command::new("sh").args(["-c", script]).current_dir(server.dir()), TIMEOUT).ok();
 
     assert_has_keys(&restore(&server.dir().join("copy")).client(), 3).await;
-}
-
-#[test]
-fn etcd_refuses_the_directory_and_creates_no_database() {
-    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
-    let mut server = Server::start();
-    server.terminate();
-
-    server.setup.binary = etcd;
-    let refused = server.try_start().unwrap_err();
-
-    assert!(refused.status.is_some_and(|status| !status.success()), "{refused:?}");
-    assert!(!database_of(&server).exists());
 }
 
 #[tokio::test]

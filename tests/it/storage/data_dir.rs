@@ -65,8 +65,9 @@ async fn etcd_refuses_norn_data_dir() {
             first.terminate();
         }
         second.launch();
-        second.wait_log("failed to open database");
+        second.wait_log("Both member and proxy directories exist");
         assert!(!second.wait_exit(TIMEOUT).success());
+        assert!(!first.data_dir().join("member/snap/db").exists());
     }
     first.launch();
     first.wait_ready();
