@@ -107,6 +107,7 @@ async fn serve_route(
         PeerPage::Query => responder::serve_query(core, config, request).await,
         // Only a server that waits for its cluster dials itself.
         PeerPage::Itself => not_found(),
+        PeerPage::AuthCheck => senders::auth_check::serve(core).await,
         PeerPage::Confirm => {
             senders::confirm(&core.transport.dialer.nonces, Some(&core.transport), request).await
         }

@@ -12,6 +12,8 @@
 //! - another member recognizes the key, or runs etcd and so serves anybody;
 //! - the member, or this one, has just changed from etcd to Norn.
 
+pub(crate) mod auth_check;
+
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -35,7 +37,7 @@ use crate::routes::paths::CONFIRM_PATH;
 
 /// Time for a confirmation. The sender waits for five seconds, and must still get the refusal.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time for a denial of a request whose key is known. A copy of the member has that key too.
+/// Time for a denial by a known member that cannot be dialled. A copy of it has its key too.
 const DENIAL_TIMEOUT: Duration = Duration::from_millis(250);
 /// Time for the other members to recognize a key. It fits into the rest of those five seconds.
 const WITNESS_TIMEOUT: Duration = Duration::from_millis(800);
@@ -97,7 +99,8 @@ pub(crate) async fn check(
     }
 
     // A key may have been recorded while no credential was needed, so it gets no whole database.
-    let is_known = may_be_etcd && core.transport.keys.recognizes(from, signing_key(core, request));
+    let key = signing_key(core, request).filter(|_| may_be_etcd);
+    let is_known = key.is_some() && core.transport.keys.has_recorded(from, key);
 
     match ask_sender(core, from, request, is_known).await {
         Answer::Confirmed => Ok(()),
@@ -127,7 +130,7 @@ pub(crate) async fn check_stream(
         Answer::Confirmed => by_key,
         Answer::Denied => return Err(Refusal::Denied),
         Answer::Unsupported => return Ok(Grounds::Proved),
-        Answer::Silent if is_known || is_credible(core, from, key).await => {
+        Answer::Silent if is_credible(core, from, key).await => {
             sometimes!(
                 "a member that cannot be dialled gets a protected stream",
                 core.is_protected()
@@ -158,6 +161,9 @@ async fn is_credible(core: &Core, member: u64, key: Option<&str>) -> bool {
 
 /// Whether another member would give a stream to a request of `member` with this key.
 async fn has_witness(core: &Core, member: u64, key: Option<&str>) -> bool {
+    // Another member's record of an etcd may be older than this member's record of a key.
+    let needs_etcd = key.is_none() && core.transport.keys.has_key_of(member);
+
     let key = Some(key.unwrap_or_default().to_owned());
     let question = Confirmation { member, nonce: "recognized".to_owned(), key };
 
@@ -165,7 +171,9 @@ async fn has_witness(core: &Core, member: u64, key: Option<&str>) -> bool {
     let urls: Vec<String> = others.flat_map(|id| core.transport.registered_urls(id)).collect();
     let answers: FuturesUnordered<_> = urls.iter().map(|url| ask(core, url, &question)).collect();
 
-    let is_positive = async |answer| matches!(answer, Answer::Confirmed | Answer::Unsupported);
+    let is_positive = async |answer| {
+        answer == Answer::Unsupported || (answer == Answer::Confirmed && !needs_etcd)
+    };
     time::timeout(WITNESS_TIMEOUT, answers.any(is_positive)).await.unwrap_or(false)
 }
 
@@ -190,34 +198,6 @@ fn signing_key<'a>(core: &Core, request: &'a Parts) -> Option<&'a str> {
     });
 
     keys::signing_key(&request.headers, &own_urls)
-}
-
-/// Authentication would end the streams of a member that works without it.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "etcdserver: authentication would cut off member {name} ({id:x}), which does not answer at \
-     its peer URL {urls}, and has no known key. Make that URL reachable, correct it with nornctl \
-     member update, upgrade that member to this version of Norn, or use --peer-client-cert-auth"
-)]
-pub(crate) struct WouldCutOff {
-    id: u64,
-    name: String,
-    urls: String,
-}
-
-/// Checks that every member that reads a stream from this one still gets it with authentication.
-pub(crate) async fn check_before_auth(core: &Core) -> Result<(), WouldCutOff> {
-    for id in core.transport.unproved_peers() {
-        let asked = time::timeout(WITNESS_TIMEOUT, ask_member(core, id, "")).await;
-        let is_silent = asked.unwrap_or(Answer::Silent) == Answer::Silent;
-
-        if is_silent && !has_witness(core, id, None).await {
-            let name = core.with_node(|node| Some(node.members().member(id)?.name.clone()));
-            let urls = core.transport.registered_urls(id).join(",");
-            return Err(WouldCutOff { id, name: name.unwrap_or_default(), urls });
-        }
-    }
-    Ok(())
 }
 
 /// Like [`check`], for a request that any client could make too, and in which etcd names no sender.
@@ -245,10 +225,15 @@ pub(crate) async fn check_if_protected(
     Err(Refusal::Unconfirmed)
 }
 
+fn can_dial(core: &Core, member: u64) -> bool {
+    core.with_node(|node| node.active_since(member).is_some())
+}
+
 /// Asks the member `from` whether it has sent the request.
 async fn ask_sender(core: &Core, from: u64, request: &Parts, is_known: bool) -> Answer {
     let nonce = request.headers.get(NONCE_HEADER).and_then(|nonce| nonce.to_str().ok());
-    let timeout = if is_known { DENIAL_TIMEOUT } else { CONFIRMATION_TIMEOUT };
+    let is_hidden = is_known && !can_dial(core, from);
+    let timeout = if is_hidden { DENIAL_TIMEOUT } else { CONFIRMATION_TIMEOUT };
 
     let asked = ask_member(core, from, nonce.unwrap_or_default());
     let answer = time::timeout(timeout, asked).await.unwrap_or(Answer::Silent);
@@ -326,7 +311,7 @@ pub(crate) async fn confirm(
 ) -> Response<Body> {
     let recognizes = |member, key: &str| {
         let key = Some(key).filter(|key| !key.is_empty());
-        transport.is_some_and(|transport| transport.keys.recognizes(member, key))
+        transport.is_some_and(|transport| transport.keys.has_recorded(member, key))
     };
 
     match protocol::read(request).await {

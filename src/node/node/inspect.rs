@@ -354,14 +354,17 @@ impl Node {
         self.log.has_leader()
     }
 
+    /// Whether a message from this peer has arrived within an election timeout.
+    pub fn has_heard(&self, id: u64) -> bool {
+        self.liveness.has_heard(&self.turn, NodeId(id), self.turn.config.election_ms())
+    }
+
     /// The leader, if it is this member or was heard within an election timeout. A learner never
     /// campaigns, so it would remember its last leader forever.
     pub fn live_leader(&self) -> Option<u64> {
-        let turn = &self.turn;
         let leader = self.log.raft.leader();
-        let is_live = self.liveness.has_heard(turn, leader, turn.config.election_ms());
 
-        (is_live || self.is_leader()).then_some(leader.0)
+        (self.has_heard(leader.0) || self.is_leader()).then_some(leader.0)
     }
 
     pub fn is_leader(&self) -> bool {

@@ -1,8 +1,8 @@
 //! The keys by which members recognize a peer that they cannot dial, as behind NAT.
 //!
 //! Each member signs the URL to which it sends a request, so no recipient can use the signature
-//! elsewhere. A member records a peer's public key when [it has a reason](crate::senders) to believe
-//! that the request is that peer's.
+//! elsewhere. A member records a peer's public key when [it has a reason](crate::senders) to
+//! believe that the request is that peer's.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ pub(crate) struct PeerKeys {
     signatures: RefCell<BTreeMap<String, String>>,
     /// When this process has taken the directory over from etcd.
     taken_over_at: Option<Instant>,
-    /// When the last stream from each peer that ran etcd has ended.
+    /// When each peer that ran etcd has last had a stream.
     etcd_seen_at: RefCell<BTreeMap<u64, Instant>>,
 }
 
@@ -100,6 +100,11 @@ impl PeerKeys {
         }
     }
 
+    /// Whether exactly this has been recorded of a peer: this key, or that it is a hidden etcd.
+    pub(crate) fn has_recorded(&self, peer: u64, key: Option<&str>) -> bool {
+        self.recognizes(peer, key) && key.is_some() == self.has_key_of(peer)
+    }
+
     pub(crate) fn has_key_of(&self, peer: u64) -> bool {
         matches!(self.file.get().peers.get(&peer), Some(Recognition::Key(_)))
     }
@@ -119,6 +124,35 @@ impl PeerKeys {
             stored.peers.retain(|id, _| !is_removed(*id) && (*id != peer || is_key_kept));
             stored.peers.extend(how.map(|how| (peer, how)));
         });
+    }
+
+    /// Forgets each hidden etcd that has read no stream for [`MIGRATION_TIME`], because anybody
+    /// gets a stream in its name. Returns whether the file has changed.
+    pub(super) fn forget_absent_etcds(
+        &self,
+        now: Instant,
+        reads_stream: impl Fn(u64) -> bool,
+    ) -> bool {
+        let mut seen_at = self.etcd_seen_at.borrow_mut();
+        let mut absent = Vec::new();
+
+        for (id, how) in &self.file.get().peers {
+            if *how != Recognition::HiddenEtcd {
+                continue;
+            }
+
+            let seen_at = seen_at.entry(*id).or_insert(now);
+            if reads_stream(*id) {
+                *seen_at = now;
+            } else if now - *seen_at >= MIGRATION_TIME {
+                absent.push(*id);
+            }
+        }
+
+        if !absent.is_empty() {
+            self.file.update(|stored| stored.peers.retain(|id, _| !absent.contains(id)));
+        }
+        !absent.is_empty()
     }
 
     pub(super) fn on_stream_of_etcd_ended(&self, peer: u64) {
@@ -177,6 +211,21 @@ mod tests {
 
         assert!(key_in_request(&keys, "http://a:2380", "http://a:2380").is_some());
         assert_eq!(key_in_request(&keys, "http://a:2380", "http://b:2380"), None);
+    }
+
+    #[test]
+    fn hidden_etcd_vouches_for_no_key_and_is_forgotten_once_it_stays_away() {
+        let keys = read(&MemDisk::new());
+        for peer in [7, 8] {
+            keys.record(peer, Some(Recognition::HiddenEtcd), |_| false);
+        }
+        assert!(keys.has_recorded(7, None) && !keys.has_recorded(7, Some("any")));
+
+        let start = Instant::now();
+        assert!(!keys.forget_absent_etcds(start, |_| false));
+        assert!(keys.forget_absent_etcds(start + MIGRATION_TIME, |peer| peer == 8));
+
+        assert!(!keys.recognizes(7, None) && keys.recognizes(8, None));
     }
 
     #[test]

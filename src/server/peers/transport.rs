@@ -365,6 +365,10 @@ impl Transport {
         Some(receiver)
     }
 
+    pub(crate) fn serves_stream_to(&self, peer: u64) -> bool {
+        self.peers.borrow().get(&peer).is_some_and(|peer| !peer.writers.is_empty())
+    }
+
     /// The peers with an outgoing stream that may not lead to them.
     pub(crate) fn unproved_peers(&self) -> Vec<u64> {
         let is_unproved = |peer: &Peer| peer.writers.values().any(|writer| !writer.is_proved);
@@ -616,6 +620,12 @@ impl Transport {
                 peer.writers.retain(|kind, writer| {
                     writer.parts.try_send(BodyPart::Raw(kind.keep_alive())).is_ok()
                 });
+            }
+
+            if self.keys.forget_absent_etcds(Instant::now(), |peer| self.serves_stream_to(peer)) {
+                // After a failure, the next start forgets them again.
+                let transport = Rc::clone(&self);
+                task::spawn_local(async move { transport.keys.file.save().await.is_ok() });
             }
         }
     }

@@ -51,6 +51,7 @@ pub(crate) enum PeerPage {
     Query,
     Itself,
     Confirm,
+    AuthCheck,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,5 +15,7 @@ pub(crate) const SALT_PATH: &str = "/norn/join/salt";
 pub(crate) const SELF_PATH: &str = "/norn/self";
 /// Takes a nonce, and succeeds if the server has sent it.
 pub(crate) const CONFIRM_PATH: &str = "/norn/confirm";
+/// Succeeds if authentication would end none of the streams that the server serves.
+pub(crate) const AUTH_CHECK_PATH: &str = "/norn/auth-check";
 /// Returns a snapshot, from which a member rebuilds its store.
 pub(crate) const REPAIR_PATH: &str = "/norn/snapshot";

@@ -5,7 +5,8 @@ use norn_node::{AuthCall, Method};
 use super::methods::{GrpcMethod, Recipe, Route, bidi_stream, server_stream, unary};
 use super::pages::{DebugPage, Extension, PeerPage, ProxyPage, StatusPage};
 use super::paths::{
-    ADVICE_PATH, CONFIRM_PATH, INIT_PATH, JOIN_PATH, QUERY_PATH, REPAIR_PATH, SALT_PATH, SELF_PATH,
+    ADVICE_PATH, AUTH_CHECK_PATH, CONFIRM_PATH, INIT_PATH, JOIN_PATH, QUERY_PATH, REPAIR_PATH,
+    SALT_PATH, SELF_PATH,
 };
 use super::{HttpRoute, Needs, any, get, post};
 
@@ -186,6 +187,7 @@ pub(crate) const PEER: &[HttpRoute<PeerPage>] = &[
     post(QUERY_PATH, Needs::Nothing, PeerPage::Query),
     post(SELF_PATH, Needs::Nothing, PeerPage::Itself),
     post(CONFIRM_PATH, Needs::Nothing, PeerPage::Confirm),
+    post(AUTH_CHECK_PATH, Needs::Nothing, PeerPage::AuthCheck),
 ];
 
 /// The pages of `grpc-proxy`.

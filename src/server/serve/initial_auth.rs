@@ -111,7 +111,7 @@ enum Unknown {
 
 /// Whether all other members agree, and none would be cut off.
 async fn may_enable(core: &Core, config: &MemberConfig, unknown: Unknown) -> bool {
-    if let Err(refusal) = senders::check_before_auth(core).await {
+    if let Err(refusal) = senders::auth_check::check_cluster(core).await {
         core.log.warn("authentication stays off", &[("error", (&refusal.to_string()).into())]);
         return false;
     }

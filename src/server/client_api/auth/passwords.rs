@@ -28,7 +28,7 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 
 /// Enables authentication, unless that would take a working member out of the cluster.
 pub(crate) async fn enable_auth(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
-    let checked = senders::check_before_auth(&rpc.core).await;
+    let checked = senders::auth_check::check_cluster(&rpc.core).await;
     checked.map_err(|refusal| Status::new(Code::FailedPrecondition, refusal.to_string()))?;
 
     Ok(rpc.call(Method::Auth(AuthCall::Enable), message).await?)
