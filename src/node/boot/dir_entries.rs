@@ -136,6 +136,11 @@ pub(super) fn is_temporary(name: &str) -> bool {
     is_etcds || is_of_tool || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
+/// Whether Norn or etcd has written this entry of the WAL's directory.
+pub(super) fn is_wal_file(name: &str) -> bool {
+    name == IMPORTED_MARKER || [".wal", ".tmp", ".broken"].iter().any(|end| name.ends_with(end))
+}
+
 /// Lists entries that neither Norn nor etcd wrote. Startup logs them and leaves them alone.
 pub(super) fn find_unknown(
     disk: &dyn DiskRead,
@@ -169,7 +174,7 @@ pub(super) fn find_unknown(
         let is_of_server = name.starts_with(LINEAGE_FILE) || name.starts_with(IMAGE_PREFIX);
         is_own || is_transfer || is_of_server || name == ".lock"
     })?;
-    collect(wal_dir, &|name| name == IMPORTED_MARKER || ends(name, &[".wal", ".tmp", ".broken"]))?;
+    collect(wal_dir, &is_wal_file)?;
     collect(rev_dir, &|name| revlog::is_own_file(name) || name == identity::FILE)?;
     collect(snap_dir, &|name| {
         let is_database = name == "db"

@@ -6,7 +6,7 @@
 use norn_knobs::sometimes;
 use norn_storage::{Disk, DiskError, DiskOp, FileName, quarantine};
 
-use super::dir_entries::{IMAGE_PREFIX, is_directory};
+use super::dir_entries::{IMAGE_PREFIX, is_directory, is_wal_file};
 use crate::config::Config;
 
 fn collecting_dir(config: &Config) -> FileName {
@@ -28,7 +28,7 @@ pub fn mark_as_removed(disk: &mut dyn Disk, config: &Config) -> Result<(), DiskE
 /// returns where they are. If the cluster was forced, they may hold writes that it lacks.
 ///
 /// # Errors
-/// The disk fails, or has no space for a copy of one WAL segment.
+/// The disk fails, or has no space for a WAL that is on another file system.
 pub fn quarantine_if_removed(
     disk: &mut dyn Disk,
     config: &Config,
@@ -61,22 +61,28 @@ pub fn quarantine_if_removed(
     quarantine::keep(disk, &config.quarantine_dir(), &collected, name).map(Some)
 }
 
-/// Copies and then removes each file, because the WAL may be on another file system.
+/// Moves the files of the WAL, and leaves those of others.
 fn move_wal(disk: &mut dyn Disk, from: &FileName, to: &FileName) -> Result<(), DiskError> {
     disk.execute(&DiskOp::MakeDir { dir: to.clone() })?;
     disk.execute(&DiskOp::SyncDir { dir: to.parent() })?;
 
     for name in disk.list(from)? {
         let file = from.join(&name);
-        if disk.len(&file)?.is_none() {
+        if !is_wal_file(&name) {
             continue;
         }
 
         // A spare segment holds no entry.
-        if !name.ends_with(".tmp") {
+        if name.ends_with(".tmp") {
+            disk.execute(&DiskOp::Remove { file })?;
+        } else if disk.execute(&DiskOp::Rename { from: file.clone(), to: to.join(&name) }).is_ok() {
+            disk.execute(&DiskOp::SyncDir { dir: to.clone() })?;
+        } else {
+            // The WAL may be on another file system.
             quarantine::copy(disk, &file, 0, &to.join(&name))?;
+            disk.execute(&DiskOp::Remove { file })?;
         }
-        disk.execute(&DiskOp::Remove { file })?;
+
         disk.execute(&DiskOp::SyncDir { dir: from.clone() })?;
     }
     Ok(())

@@ -42,6 +42,18 @@ pub(super) enum ServeError {
         to = shell_path(.wal_dir)
     )]
     MisplacedWal { wal_dir: PathBuf, found: PathBuf },
+    #[error(
+        "{} shows that a member has run in this directory, but its data is gone, so no new cluster \
+         is founded here. If a restore has failed, repeat it; etcdutl needs that file removed. To \
+         start an empty cluster, remove the file",
+        .0.display()
+    )]
+    DataGone(PathBuf),
+    #[error(
+        "cannot move the files of the removed member to member/quarantine: {0}. The next start \
+         goes on with the move. If the disk is full, delete older files there"
+    )]
+    Quarantine(#[source] DiskError),
     #[error("{0}. {ACCESS_REMEDY}")]
     DataDir(#[source] DiskError),
     #[error(transparent)]

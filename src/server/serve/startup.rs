@@ -10,7 +10,7 @@ use norn_node::{
     Config, Host, Inspection, Node, RepairSource, Time, is_generated_member_id,
     lineage_kept_by_etcd,
 };
-use norn_storage::{Disk as _, DiskError, DiskOp};
+use norn_storage::{Disk as _, DiskError, DiskOp, DiskRead as _, FileName};
 
 use super::error::ServeError;
 use super::gate::{Admission, Gate};
@@ -24,6 +24,7 @@ use crate::config::discovery::Discovery;
 use crate::connections::dialer::Dialer;
 use crate::connections::threads::IoThreadPool;
 use crate::connections::tls;
+use crate::event_loop::provenance::Provenance;
 use crate::event_loop::{Core, OpenedNode, Phase};
 use crate::log::{Log, Value};
 use crate::membership::auto::directory_watch::DirectoryWatch;
@@ -38,7 +39,6 @@ use crate::platform::runtime::disk::Disk;
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::time::{self, Instant};
 use crate::platform::runtime::{self, task};
-use crate::repair::provenance::Provenance;
 use crate::repair::startup::Startup;
 use crate::repair::{corruption_alarms, corruption_check, presence, scrub};
 use crate::telemetry::spans::RequestTracer;
@@ -130,7 +130,7 @@ impl Opening<'_> {
         // The locks are on files that have moved, so the directory is opened again.
         let is_cleared =
             rejoin::clear_directory(&mut disk, &node_config(&config, self.started), log);
-        if is_cleared.map_err(ServeError::DataDir)? {
+        if is_cleared.map_err(ServeError::Quarantine)? {
             return Ok(None);
         }
 
@@ -144,6 +144,14 @@ impl Opening<'_> {
         let base = node_config(&config, self.started);
         let startup = Startup { config: &config, node_config: &base, dialer, log };
         let inspection = self.inspect(&startup, &mut disk, &wake).await?;
+
+        // etcdutl refuses to restore beside this file, and a script may start the member anyway.
+        let guard = FileName::new(norn_node::ETCD_GUARD_FILE);
+        let would_found =
+            inspection.ids().is_none() && self.applicant.is_none() && config.is_new_cluster;
+        if would_found && matches!(disk.len(&guard), Ok(Some(_))) {
+            return Err(ServeError::DataGone(config.data_dir.join(guard.as_str())));
+        }
 
         // A lineage counts only if it is about the cluster that is in the directory. An empty
         // directory has the cluster ID 0.

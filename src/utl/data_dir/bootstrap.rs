@@ -26,6 +26,7 @@ use prost::Message as _;
 use super::restore_marker;
 use crate::bbolt::{self, BucketEdit, Database, DatabaseError};
 use crate::files::FileError;
+use crate::files::directories::create_missing_dirs;
 use crate::files::ownership::Owner;
 use crate::files::replace::{rename_no_replace, sync_dir};
 use norn_files::{DataDirPaths, LayeredDisk};
@@ -244,7 +245,7 @@ fn build(
         wal_dir.map(|dir| temporary_dir_beside(dir, wal_owner, created)).transpose()?;
 
     let snap_dir = building.path().join("snap");
-    create_private_dir(&snap_dir)?;
+    entries::create_dir(&snap_dir).map_err(FileError::at(&snap_dir))?;
     bbolt::copy(&from.reader, &snap_dir.join("db"), edits)?;
 
     // The WAL creates its own directory `wal` in this one.
@@ -293,25 +294,6 @@ fn temporary_dir_beside(
     create_missing_dirs(dir, owner, created)?;
 
     Temporary::dir_beside(path).map_err(FileError::at(dir))
-}
-
-/// Creates `dir` with its parents, and appends those that were missing to `created`.
-pub(super) fn create_missing_dirs(
-    dir: &Path,
-    owner: Option<Owner>,
-    created: &mut Vec<PathBuf>,
-) -> Result<(), FileError> {
-    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
-    let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
-    for dir in missing.into_iter().rev() {
-        create_private_dir(dir)?;
-        created.push(dir.to_owned());
-        if let Some(owner) = owner {
-            owner.chown(dir)?;
-        }
-        sync_dir(parent(dir))?;
-    }
-    Ok(())
 }
 
 fn write_log(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), BootstrapError> {
@@ -377,11 +359,6 @@ fn write_lineage(disk: &mut LayeredDisk, lineage: &Lineage) -> Result<(), Bootst
 
 fn execute_ops(disk: &mut LayeredDisk, ops: &[DiskOp]) -> Result<(), BootstrapError> {
     Ok(ops.iter().try_for_each(|op| disk.execute(op))?)
-}
-
-/// Creates a directory that only its owner can read, as the servers do.
-fn create_private_dir(dir: &Path) -> Result<(), FileError> {
-    entries::create_dir(dir).map_err(FileError::at(dir))
 }
 
 /// Renames a file or directory, and syncs the directory that contains it.

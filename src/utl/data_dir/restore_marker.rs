@@ -8,8 +8,8 @@ use std::path::Path;
 use norn_files::entries;
 use norn_node::ETCD_GUARD_FILE;
 
-use super::bootstrap::create_missing_dirs;
 use crate::files::FileError;
+use crate::files::directories::create_missing_dirs;
 use crate::files::ownership::Owner;
 use crate::files::replace::sync_dir;
 

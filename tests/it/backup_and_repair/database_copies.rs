@@ -105,7 +105,8 @@ async fn salvage_uses_an_appended_snapshot_only_if_it_is_from_the_last_stop() {
     fs::create_dir_all(&snap).unwrap();
     fs::copy(sample(), snap.join("db")).unwrap();
 
-    let salvaged = dir.path().join("salvaged.db");
+    let elsewhere = tempfile::tempdir().unwrap();
+    let salvaged = elsewhere.path().join("salvaged.db");
     let salvage = || nornutl(&["salvage", path_str(dir.path()), "--output", path_str(&salvaged)]);
     assert!(!salvage().status.success());
 
@@ -129,6 +130,20 @@ fn incomplete_copy_with_an_appended_snapshot_is_refused() {
         let refused = try_restore(&backup, &dir.path().join("restored"));
         assert!(refused.stderr.contains("is incomplete or damaged"), "{refused:?}");
     }
+}
+
+/// etcdutl refuses a directory that still has the file `proxy`.
+#[test]
+fn directory_that_has_lost_its_member_founds_no_cluster() {
+    let mut server = Server::start();
+    server.terminate();
+    fs::remove_dir_all(server.data_dir().join("member")).unwrap();
+
+    let refused = server.try_start().unwrap_err();
+    assert!(format!("{refused:?}").contains("no new cluster is founded"), "{refused:?}");
+
+    fs::remove_file(server.data_dir().join("proxy")).unwrap();
+    server.try_start().unwrap();
 }
 
 #[tokio::test]

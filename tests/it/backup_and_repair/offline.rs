@@ -202,7 +202,7 @@ async fn restore_bumps_revision_up_to_a_limit() {
     let beyond = restore(&server, &[&format!("--bump-revision={}", most + 1), "--mark-compacted"]);
     let args = format!("--bump-revision must be at most {most} ");
     assert!(!beyond.status.success() && beyond.stderr.contains(&args), "{beyond:?}");
-    assert!(!server.data_dir().exists(), "something is left behind");
+    assert!(!server.data_dir().join("member").exists(), "a member is left behind");
     restore(&server, &[&format!("--bump-revision={most}"), "--mark-compacted"]).ok();
     server.launch();
     server.wait_ready();

@@ -356,7 +356,7 @@ async fn run_file_mistake_matrix(is_large: bool, is_chosen: fn(&Path) -> bool) {
     }
     let paths: Vec<PathBuf> = image.0.keys().cloned().collect();
     let count = |kind| paths.iter().filter(|path| files::kind(path) == kind).count();
-    for kind in ["checkpoint", "identity", "db", "seg", "live"] {
+    for kind in ["checkpoint", "identity", "seg", "live"] {
         assert!(count(kind) > 0, "no {kind} among {paths:?}");
     }
     // The directories `snap` and `wal` count, too.

@@ -278,7 +278,7 @@ async fn authentication_is_not_turned_off_without_consent() {
     let new = server.dir().join("new");
     let args =
         ["snapshot", "restore", path_str(&dir), "--skip-hash-check", "--data-dir", path_str(&new)];
-    assert!(nornutl(&args).stderr.contains("--accept-auth-loss") && !new.exists());
+    assert!(nornutl(&args).stderr.contains("--accept-auth-loss") && !new.join("member").exists());
     let (output, file) = salvage(&server, &["--accept-auth-loss"]);
     assert!(output.ok().contains("authentication is OFF"));
     assert_eq!(snapshot_keys(&file).len(), 5);

@@ -40,8 +40,13 @@ fn export(server: &Server, flags: &[&str]) -> Output {
 fn switch_to_etcd(server: &mut Server, etcd: &Path, flags: &[&str]) -> Output {
     let output = export(server, flags);
     assert!(output.status.success(), "{output:#?}");
-    server.wipe();
-    std::fs::rename(server.dir().join("export"), server.data_dir()).unwrap();
+
+    let member = server.data_dir().join("member");
+    std::fs::remove_dir_all(&member).unwrap();
+    std::fs::rename(server.dir().join("export/member"), member).unwrap();
+    std::fs::remove_dir(server.dir().join("export")).unwrap();
+    std::fs::remove_file(server.data_dir().join("proxy")).unwrap();
+
     server.setup.binary = etcd.to_owned();
     server.setup.flags.retain(|flag| !flag.starts_with("--max-cluster-version"));
     output

@@ -74,6 +74,8 @@ fn input_that_would_be_ignored_is_named_and_changes_nothing() {
         assert!(!output.status.success() && output.stderr.contains(error), "{command}: {output:?}");
     }
 
+    // A restore that fails leaves its marker, and nothing else.
+    shell.sh("rm new/member.tmp.norn-restore && rmdir new");
     assert_eq!(shell.sh(state), before);
 }
 
