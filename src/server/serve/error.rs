@@ -44,7 +44,8 @@ pub(super) enum ServeError {
     MisplacedWal { wal_dir: PathBuf, found: PathBuf },
     #[error(
         "{} shows that a member has run in this directory, but its data is gone, so no new cluster \
-         is founded here. If a restore has failed, repeat it; etcdutl needs that file removed. To \
+         is founded here. If other members have the data, `nornctl member replace` prints how this \
+         one joins them. If a restore has failed, repeat it; etcdutl needs that file removed. To \
          start an empty cluster, remove the file",
         .0.display()
     )]

@@ -45,7 +45,9 @@ fn switch_to_etcd(server: &mut Server, etcd: &Path, flags: &[&str]) -> Output {
     std::fs::remove_dir_all(&member).unwrap();
     std::fs::rename(server.dir().join("export/member"), member).unwrap();
     std::fs::remove_dir(server.dir().join("export")).unwrap();
-    std::fs::remove_file(server.data_dir().join("proxy")).unwrap();
+
+    // A directory that was restored and has never run has no such file.
+    _ = std::fs::remove_file(server.data_dir().join("proxy"));
 
     server.setup.binary = etcd.to_owned();
     server.setup.flags.retain(|flag| !flag.starts_with("--max-cluster-version"));

@@ -65,7 +65,7 @@ async fn etcd_refuses_norn_data_dir() {
             first.terminate();
         }
         second.launch();
-        second.wait_log("Both member and proxy directories exist");
+        second.wait_log("member and proxy directories exist");
         assert!(!second.wait_exit(TIMEOUT).success());
         assert!(!first.data_dir().join("member/snap/db").exists());
     }
