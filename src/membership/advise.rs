@@ -4,11 +4,11 @@
 
 use norn_knobs::sometimes;
 
-use crate::epoch::Epoch;
+use crate::epoch::{Epoch, EpochKind};
 use crate::instructions::{self, names};
 use crate::new_cluster::{Obstacle, find_obstacle};
 use crate::remedy::{Advice, Remedy};
-use crate::situation::{Activity, Data, Directory, Mode, QueryFailure, Server, Situation};
+use crate::situation::{Activity, Data, Directory, Mode, Server, Situation};
 use crate::succession::find_other_clusters;
 
 /// Decides what the operator of a member should do.
@@ -113,12 +113,11 @@ fn for_unknown_peers(situation: &Situation, finding: &str) -> Option<Advice> {
         return Some(advice(Remedy::CorrectFlags, own, finding.to_owned(), instruction));
     }
 
-    let has_tls_error = |peer: &&Server| peer.is_silent() && peer.failure == QueryFailure::Tls;
-    if peers.iter().any(|peer| has_tls_error(&peer)) {
+    if peers.iter().any(Server::has_tls_error) {
         let instruction = format!(
             "A server runs at {}, but TLS fails. Correct the peer certificate that the error names, \
              or the host's clock if the error is about a time",
-            names(peers.iter().filter(has_tls_error))
+            names(peers.iter().filter(|peer| peer.has_tls_error()))
         );
         return Some(advice(Remedy::CorrectFlags, own, finding.to_owned(), instruction));
     }
@@ -322,9 +321,19 @@ fn choose_cluster(situation: &Situation, finding: String) -> Advice {
 }
 
 fn for_diverged_member(situation: &Situation) -> Advice {
+    let has_leader = situation.own.data().is_some_and(|own| own.has_leader);
+    let fact = match has_leader {
+        true => "a follower has committed entries that this leader contradicts",
+        false => "this member serves nothing: it has committed entries that its leader contradicts",
+    };
+
+    for_rollback(situation, fact)
+}
+
+fn for_rollback(situation: &Situation, fact: &str) -> Advice {
     let finding = format!(
-        "this member has committed entries that its leader contradicts, as after a rollback of the \
-         other members' disks, so it serves nothing ({})",
+        "{fact}, as when disks were rolled back. Either side may have the only copy of some \
+         writes ({})",
         situation.describe_peers()
     );
 
@@ -339,7 +348,10 @@ fn for_running_member(situation: &Situation, own: &Data) -> Advice {
         let finding = format!("cluster {:x} has met another cluster ({states})", own.cluster);
 
         // If TLS fails, the other side knows no more than this one.
-        let has_tls_error = situation.peers.iter().any(|peer| peer.failure == QueryFailure::Tls);
+        let has_tls_error = situation.peers.iter().any(Server::has_tls_error);
+        if has_tls_error && !situation.has_met_other_cluster {
+            return for_refused_certificate(situation);
+        }
         if has_tls_error || !find_other_clusters(situation).is_empty() {
             return choose_cluster(situation, finding);
         }
@@ -364,6 +376,21 @@ fn for_running_member(situation: &Situation, own: &Data) -> Advice {
         return choose_cluster(situation, format!("{finding}, and their log has another origin"));
     }
 
+    // A cluster remembers every member that it has ever had.
+    let has_run = own.member_with_id(own.member).is_some_and(|member| member.has_run);
+    let has_forgotten_member = |(_, data): (&Server, &Data)| {
+        let is_current = data.has_leader && (data.leader == data.member || data.position.is_none());
+        let is_unknown = data.member_with_id(own.member).is_none() && !data.has_removed_asker;
+
+        is_current && is_unknown && !own.is_foreign(data)
+    };
+    if has_run && situation.available_peers().any(has_forgotten_member) {
+        return for_rollback(
+            situation,
+            "the other members have a leader that never had this member",
+        );
+    }
+
     let is_own_cluster = |(_, data): (&Server, &Data)| !own.is_foreign(data);
     let can_elect = situation.is_available(own) || situation.available_peers().any(is_own_cluster);
     if can_elect && !has_moved_majority(situation, own) {
@@ -380,6 +407,22 @@ fn for_running_member(situation: &Situation, own: &Data) -> Advice {
 
     beside_available_cluster(situation, own, &finding)
         .unwrap_or_else(|| without_leader(situation, finding))
+}
+
+/// The advice beside a server that cannot be asked whether it belongs to another cluster.
+fn for_refused_certificate(situation: &Situation) -> Advice {
+    let refusing = || situation.peers.iter().filter(|peer| peer.has_tls_error());
+    let states: Vec<String> = refusing().map(Server::to_string).collect();
+
+    let finding = format!("a server answers, but a certificate is refused ({})", states.join("; "));
+    let instruction = format!(
+        "Look at {}. If it is a member of this cluster, correct the certificate. If it is an \
+         unrelated server at a former member's address, nothing is wrong. If it belongs to an \
+         earlier or a recovered cluster, both may take writes. Only in that case: {}",
+        names(refusing()),
+        Remedy::ChooseCluster.summary().trim_end_matches('.')
+    );
+    advice(Remedy::CorrectFlags, &situation.own, finding, instruction)
 }
 
 /// Whether so many voters run at other URLs than their registered ones that the others are no
@@ -454,7 +497,7 @@ fn for_new_cluster(situation: &Situation) -> Advice {
 
     // A peer that cannot be reached need not be started.
     let mut with_tls_errors = situation.clone();
-    with_tls_errors.peers.retain(|peer| peer.failure == QueryFailure::Tls);
+    with_tls_errors.peers.retain(Server::has_tls_error);
 
     for_unknown_peers(&with_tls_errors, &finding).unwrap_or_else(|| Advice::wait(name, finding))
 }
@@ -469,7 +512,7 @@ fn for_expired_cluster(situation: &Situation, own: &Data) -> Advice {
     );
 
     // Joining the old cluster, or starting more of it, would undo what the operator has asked for.
-    if own.epoch_start.as_ref().is_some_and(|start| start.is_earlier_on_purpose) {
+    if own.epoch_start.as_ref().is_some_and(|start| start.kind == EpochKind::Rewind) {
         let instruction = format!(
             "To go back in time, stop all members, repeat `nornutl recover` with its --to, and start \
              {} before the others",

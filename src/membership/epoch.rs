@@ -7,23 +7,21 @@
 //!   Epoch ── start ──> EpochStart ── source ──> Epoch ── start ──> ...
 //! ```
 //!
-//! The record is in `lineage.json`, in the members' reports, and in snapshots and backups. The
-//! serialized names are those of release 0.5.0.
+//! The record is in `lineage.json`, in reports, and in snapshots and backups.
 
 use std::cmp::Ordering;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::member::{Member, Position};
+use crate::member::{Member, Position, Role};
 use crate::revision::first_revision;
 
 /// Maximum number of epochs in a history. The oldest are dropped, because every report has them.
 const EPOCHS_MAX: usize = 32;
 
 /// An epoch, as far as one copy of the data has it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Epoch {
     /// The cluster ID. A snapshot of etcd, or of a release up to 0.5.0, has none.
     pub cluster: Option<u64>,
@@ -38,61 +36,120 @@ pub struct Epoch {
     /// A hash of the restored state with which the log began, if it is known.
     pub initial_state: Option<u64>,
     /// `None` if the cluster was bootstrapped, or the copy has no record.
-    #[serde(rename = "earlier", skip_serializing_if = "Option::is_none")]
     pub start: Option<Box<EpochStart>>,
 }
 
+/// Tells the epochs of one cluster ID apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct EpochId(u32);
+
+impl EpochId {
+    /// Members that are restored one by one agree on these facts, but not on the time.
+    pub(crate) fn of(source: &Epoch, first_revision: Option<i64>) -> EpochId {
+        let facts = (first_revision, source.revision, source.member, source.position);
+        let facts = serde_json::to_vec(&facts).expect("plain data has a JSON form");
+
+        EpochId(crc32c::crc32c(&facts))
+    }
+}
+
+/// What has begun an epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum EpochKind {
+    /// `nornutl recover`.
+    Recovery,
+    /// The same at an earlier time, so that the operator has given up later writes.
+    Rewind,
+    /// A restore, a rehearsal or a separate cluster. It may be a copy for staging.
+    Restore,
+    /// `--force-new-cluster`, which keeps the cluster ID and the revisions.
+    Force,
+    /// The same at other URLs than the member's registered ones.
+    ForcedCopy,
+}
+
+impl EpochKind {
+    /// Whether the cluster is meant to be the only one.
+    pub fn is_recovery(self) -> bool {
+        matches!(self, EpochKind::Recovery | EpochKind::Rewind | EpochKind::Force)
+    }
+
+    pub(crate) fn is_forced(self) -> bool {
+        matches!(self, EpochKind::Force | EpochKind::ForcedCopy)
+    }
+}
+
 /// How an epoch began.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(default)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EpochStart {
+    /// With the cluster ID, it names the epoch.
+    pub id: EpochId,
+    /// What has begun it.
+    pub kind: EpochKind,
     /// The previous epoch, up to the end of the copy that was used.
-    #[serde(flatten)]
     pub source: Epoch,
-    /// The revision at which the epoch began. `None` if it was forced, or made by Norn 0.4.
+    /// The last terms of that copy's log, as the node records them. They show a rollback.
+    pub source_terms: serde_json::Value,
+    /// The revision at which the epoch began, unless it has kept the revisions.
     pub first_revision: Option<i64>,
-    /// When it began, as the [`first_revision`] of that time. `None` in the same cases.
-    #[serde(rename = "epoch")]
+    /// When it began, as the [`first_revision`] of that time. `None` in the same case.
     pub time: Option<i64>,
-    /// Whether its cluster is meant to be the only one. A restore may be a copy for staging.
-    pub is_recovery: bool,
-    /// Whether the operator has chosen an earlier time, and so has given up later writes.
-    pub is_earlier_on_purpose: bool,
     /// Whether its cluster has passed the check of a new cluster in the place of its source.
-    #[serde(rename = "is_superseded")]
     pub takes_over: bool,
     /// The IDs of the other clusters that the operator has given up in the recovery.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub given_up: Vec<u64>,
 }
 
 impl EpochStart {
-    /// The start of an epoch that `--force-new-cluster` begins. It keeps the revisions. `urls` are
-    /// those at which the member runs: elsewhere than at its registered ones, it may be a copy.
-    pub fn forced(mut source: Epoch, urls: &[String]) -> EpochStart {
-        let is_forced_member = |member: &Member| Some(member.id) == source.member;
-        let is_recovery = source.members.iter().any(|own| is_forced_member(own) && own.is_at(urls));
+    /// The start of an epoch that `--force-new-cluster` begins on a member that runs at `urls`.
+    pub fn forced(source: Epoch, urls: &[String]) -> EpochStart {
+        let is_in_place = |own: &Member| Some(own.id) == source.member && own.is_at(urls);
+        let is_in_place = source.members.iter().any(is_in_place);
+        let kind = if is_in_place { EpochKind::Force } else { EpochKind::ForcedCopy };
 
-        source.truncate(EPOCHS_MAX - 1);
-
-        // Members of release 0.5.0 expect every start to say this, also a forced one.
-        let takes_over = source.start.as_ref().is_some_and(|start| start.takes_over);
-        EpochStart { source, is_recovery, takes_over, ..EpochStart::default() }
+        EpochStart::new(kind, source, None, None)
     }
 
     /// The start of an epoch that a tool begins at the revision `first`, and the Unix time `now`.
     /// `highest_known` is the highest revision that other copies show.
     pub fn restored(
-        mut source: Epoch,
+        kind: EpochKind,
+        source: Epoch,
         first: i64,
         now: Duration,
         highest_known: i64,
     ) -> EpochStart {
-        source.truncate(EPOCHS_MAX - 1);
-
         // An epoch is later than its ancestors, whatever the clock says.
         let time = first_revision(now, highest_known.max(source.highest_revision())).revision;
-        EpochStart { source, first_revision: Some(first), time: Some(time), ..Default::default() }
+
+        EpochStart::new(kind, source, Some(first), Some(time))
+    }
+
+    fn new(
+        kind: EpochKind,
+        mut source: Epoch,
+        first_revision: Option<i64>,
+        time: Option<i64>,
+    ) -> EpochStart {
+        source.truncate(EPOCHS_MAX - 1);
+
+        // Only damage can yield a revision that nothing exceeds.
+        let is_later = |time| time > source.highest_revision() || time == i64::MAX;
+        assert!(time.is_none_or(is_later), "an epoch is later than its source");
+        assert_eq!(kind.is_forced(), first_revision.is_none(), "only a force keeps the revisions");
+        assert!(source.history().count() < EPOCHS_MAX, "a history is bounded");
+
+        EpochStart {
+            id: EpochId::of(&source, first_revision),
+            kind,
+            source,
+            source_terms: serde_json::Value::Null,
+            first_revision,
+            time,
+            takes_over: false,
+            given_up: Vec::new(),
+        }
     }
 
     /// Records that the epoch takes the place of each ancestor that had a member at these URLs.
@@ -107,7 +164,7 @@ impl EpochStart {
     /// Whether the source has all that `other` has, which is another copy of its epoch.
     pub(crate) fn includes(&self, other: &Epoch) -> bool {
         let has_revisions = other.revision <= self.source.revision;
-        let is_forced = self.first_revision.is_none();
+        let is_forced = self.kind.is_forced();
 
         // After a rollback, a later term may have fewer writes. The revision of a member that was
         // forced lags behind its log.
@@ -116,11 +173,6 @@ impl EpochStart {
             (Some(_), None) => has_revisions && !is_forced,
             (None, _) => has_revisions,
         }
-    }
-
-    /// Members that are restored one by one agree on this, but not on the time.
-    fn identity(&self) -> impl PartialEq {
-        (self.first_revision, self.source.revision, self.source.member, self.source.position)
     }
 }
 
@@ -144,28 +196,10 @@ impl Epoch {
 
     /// Whether both are copies of one epoch.
     pub fn is_same(&self, other: &Epoch) -> bool {
-        let has_same_start = match (&self.start, &other.start) {
-            (Some(own), Some(theirs)) => own.identity() == theirs.identity(),
-            (Some(start), None) => self.may_lack_record(start, other),
-            (None, Some(start)) => other.may_lack_record(start, self),
-            (None, None) => true,
-        };
-
-        has_same_start && self.has_ids_of(other)
-    }
-
-    /// Whether a copy without a record belongs to this epoch, if it has its IDs. A force keeps the
-    /// IDs, and a restore may. Such a copy belongs to the oldest epoch that it can belong to.
-    fn may_lack_record(&self, start: &EpochStart, copy: &Epoch) -> bool {
-        let has_joined_since = |id| self.has_member(id) && !start.source.has_member(id);
-
-        copy.member.is_some_and(has_joined_since) || !start.source.has_ids_of(copy)
-    }
-
-    fn has_ids_of(&self, other: &Epoch) -> bool {
-        match (self.cluster, other.cluster) {
-            (Some(own), Some(theirs)) => own == theirs,
-            _ => self.members.iter().any(|member| other.has_member(member.id)),
+        match (&self.start, &other.start) {
+            (Some(own), Some(theirs)) => (self.cluster, own.id) == (other.cluster, theirs.id),
+            (None, _) => is_unrecorded_copy_of(self, other),
+            (_, None) => is_unrecorded_copy_of(other, self),
         }
     }
 
@@ -185,22 +219,33 @@ impl Epoch {
         let replacing = self.history().take_while(|epoch| epoch.is_replacement());
         let starts = replacing.filter_map(|epoch| epoch.start.as_deref());
 
-        starts.filter(|start| start.is_recovery).map(|start| &start.source)
+        starts.filter(|start| start.kind.is_recovery()).map(|start| &start.source)
+    }
+
+    /// Whether the operator of a recovery in this history has given up the cluster with this ID.
+    pub fn has_given_up(&self, cluster: u64) -> bool {
+        let mut starts = self.history().filter_map(|epoch| epoch.start.as_deref());
+        starts.any(|start| start.given_up.contains(&cluster))
+    }
+
+    /// Whether the member at these URLs was a standby in the last recovered source that had one.
+    pub fn had_standby_at(&self, urls: &[String]) -> bool {
+        let mut members = self.recovered_sources().flat_map(|source| &source.members);
+
+        members.find(|member| member.is_at(urls)).is_some_and(|old| old.role == Role::Standby)
     }
 
     /// Whether it was meant to take the place of its source, and is no copy for another purpose.
-    fn is_replacement(&self) -> bool {
+    pub fn is_replacement(&self) -> bool {
         let start = self.start.as_deref();
-        start.is_some_and(|start| start.is_recovery || (start.takes_over && !self.is_forced()))
+        start.is_some_and(|start| {
+            start.kind.is_recovery() || (start.takes_over && !self.is_forced())
+        })
     }
 
     /// Whether `--force-new-cluster` has begun it.
     pub fn is_forced(&self) -> bool {
-        let is_force = |start: &EpochStart| {
-            start.first_revision.is_none() && start.source.cluster == self.cluster
-        };
-
-        self.start.as_deref().is_some_and(is_force)
+        self.start.as_ref().is_some_and(|start| start.kind.is_forced())
     }
 
     /// The last epoch that was not forced. Its cluster has the same ID, and the same revisions.
@@ -280,20 +325,6 @@ impl Fork<'_> {
             }
         }
     }
-
-    /// Like [`Fork::order`], but `None` unless the later epoch was meant to replace the earlier. A
-    /// restore replaces at most its ancestors, because it may just be a look at an old backup.
-    pub fn intended_order(&self) -> Option<Ordering> {
-        let order = self.order()?;
-        let (later, earlier) =
-            if order.is_gt() { (&self.own, &self.other) } else { (&self.other, &self.own) };
-
-        let is_recovery =
-            |epoch: &&Epoch| epoch.start.as_ref().is_some_and(|start| start.is_recovery);
-        let replaces_branch = earlier.later.is_empty() || later.later.iter().any(is_recovery);
-
-        (replaces_branch && later.later.iter().all(|epoch| epoch.is_replacement())).then_some(order)
-    }
 }
 
 impl<'a> Branch<'a> {
@@ -314,4 +345,19 @@ impl<'a> Branch<'a> {
         let mut restored = self.later.iter().filter(|epoch| !epoch.is_forced());
         restored.all(|epoch| epoch.start.as_ref().is_some_and(|start| start.takes_over))
     }
+}
+
+/// Whether a copy that records no start belongs to `epoch`. A force keeps the IDs, and a restore
+/// may. Such a copy belongs to the oldest epoch that it can belong to.
+fn is_unrecorded_copy_of(copy: &Epoch, epoch: &Epoch) -> bool {
+    let has_ids_of = |epoch: &Epoch| match (epoch.cluster, copy.cluster) {
+        (Some(own), Some(theirs)) => own == theirs,
+        _ => copy.members.iter().any(|member| epoch.has_member(member.id)),
+    };
+    let fits_source = |start: &EpochStart| {
+        let has_joined_since = |id| epoch.has_member(id) && !start.source.has_member(id);
+        has_ids_of(&start.source) && !copy.member.is_some_and(has_joined_since)
+    };
+
+    has_ids_of(epoch) && !epoch.start.as_deref().is_some_and(fits_source)
 }

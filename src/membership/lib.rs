@@ -20,6 +20,7 @@ mod instructions;
 mod lineage;
 mod member;
 mod new_cluster;
+mod record;
 mod remedy;
 mod revision;
 mod situation;
@@ -30,17 +31,20 @@ mod verdict;
 
 pub use advise::advise;
 pub use decide::decide;
-pub use epoch::{Branch, Epoch, EpochStart, Fork};
+pub use epoch::{Branch, Epoch, EpochId, EpochKind, EpochStart, Fork};
 pub use first_start::EMPTY_INITIAL_STATE;
 pub use instructions::{
     AUTOMATIC_REJOIN, DIVERGED, OVERRIDE_FLAG, flags_to_join, shell_path, shell_word,
 };
 pub use lineage::{HISTORY_BUCKET, HISTORY_KEY, Lineage, Successor};
 pub use member::{Member, Position, Role};
+pub use record::EpochRecord;
 pub use remedy::{Advice, Remedy};
 pub use revision::{FirstRevision, first_revision};
 pub use situation::{
     Activity, Data, Directory, FirstStart, MemberList, Mode, Offer, QueryFailure, Server, Situation,
 };
-pub use succession::{find_other_clusters, is_claim_reported};
+pub use succession::{
+    find_other_clusters, find_peer_with_later_members, has_ended, is_claim_reported,
+};
 pub use verdict::{Conflict, Hindrance, Step, Verdict};

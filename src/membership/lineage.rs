@@ -6,6 +6,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 
 use crate::epoch::{Epoch, EpochStart};
+use crate::record::EpochRecord;
 
 /// The bucket in which a snapshot has the record of its cluster's epochs.
 pub const HISTORY_BUCKET: &str = "norn";
@@ -35,7 +36,7 @@ pub struct Lineage {
     /// The cluster that this record is about. It says nothing about any other.
     pub cluster: u64,
     /// How its epoch began, unless it was bootstrapped.
-    #[serde(rename = "source")]
+    #[serde(skip)]
     pub epoch_start: Option<EpochStart>,
     /// A hash of the restored state with which the log begins.
     pub initial_state: Option<u64>,
@@ -61,6 +62,23 @@ pub struct Lineage {
     pub is_automatic: Option<bool>,
 }
 
+/// The file, with the stored form of the epoch's start.
+#[derive(Deserialize, Serialize)]
+struct File {
+    #[serde(flatten)]
+    lineage: Lineage,
+    source: Option<EpochRecord>,
+}
+
+/// What a snapshot records. The rest of the epoch is in its data.
+#[derive(Deserialize, Serialize)]
+struct SnapshotRecord {
+    cluster: u64,
+    member: u64,
+    initial_state: Option<u64>,
+    earlier: Option<EpochRecord>,
+}
+
 impl Lineage {
     /// The record of a cluster about which nothing is known.
     pub fn new(cluster: u64) -> Lineage {
@@ -82,13 +100,20 @@ impl Lineage {
         self.is_rehearsal || self.is_separate
     }
 
-    /// What a snapshot by this member records. The rest of the epoch is in the snapshot's data.
+    /// The stored form of the epoch's start.
+    pub fn record(&self) -> Option<EpochRecord> {
+        self.epoch_start.as_ref().map(EpochRecord::from)
+    }
+
+    /// What a snapshot by this member records.
     ///
     /// etcd keeps the record in a cluster that `etcdutl` restores, to which it does not apply. The
     /// member's ID reveals that, because a cluster remembers the IDs of all its members.
     pub fn to_snapshot_record(&self, member: u64) -> Vec<u8> {
-        let epoch = Epoch { member: Some(member), ..self.epoch() };
-        serde_json::to_vec(&epoch).expect("plain data has a JSON form")
+        let Lineage { cluster, initial_state, .. } = *self;
+        let record = SnapshotRecord { cluster, member, initial_state, earlier: self.record() };
+
+        serde_json::to_vec(&record).expect("plain data has a JSON form")
     }
 
     /// Reads the record of a snapshot. `has_had_member` says whether the snapshot's cluster has, or
@@ -97,14 +122,12 @@ impl Lineage {
         json: &[u8],
         has_had_member: impl Fn(u64) -> bool,
     ) -> Option<Lineage> {
-        let epoch: Epoch = serde_json::from_slice(json).ok()?;
-        epoch.member.filter(|member| has_had_member(*member))?;
+        let SnapshotRecord { cluster, member, initial_state, earlier } =
+            serde_json::from_slice(json).ok()?;
+        let epoch_start = earlier.map(|record| record.read(Some(cluster)));
 
-        Some(Lineage {
-            epoch_start: epoch.start.map(|start| *start),
-            initial_state: epoch.initial_state,
-            ..Lineage::new(epoch.cluster?)
-        })
+        let lineage = Lineage { epoch_start, initial_state, ..Lineage::new(cluster) };
+        (cluster != 0 && has_had_member(member)).then_some(lineage)
     }
 
     /// # Errors
@@ -117,12 +140,15 @@ impl Lineage {
             return Err(serde_json::Error::custom("its checksum is wrong"));
         }
 
-        serde_json::from_slice(json)
+        let File { lineage, source } = serde_json::from_slice(json)?;
+        let epoch_start = source.map(|record| record.read(Some(lineage.cluster)));
+        Ok(Lineage { epoch_start, ..lineage })
     }
 
     /// The contents of the file.
     pub fn to_json(&self) -> Vec<u8> {
-        let json = serde_json::to_string(self).expect("plain data has a JSON form");
+        let file = File { lineage: self.clone(), source: self.record() };
+        let json = serde_json::to_string(&file).expect("plain data has a JSON form");
 
         with_checksum(json.strip_suffix('}').expect("it is an object")).into_bytes()
     }

@@ -286,6 +286,11 @@ impl Server {
         matches!(self.directory, Directory::Unknown { .. })
     }
 
+    /// Whether it runs, but one side refuses the other's certificate.
+    pub fn has_tls_error(&self) -> bool {
+        self.failure == QueryFailure::Tls
+    }
+
     pub(crate) fn is_unusable(&self) -> bool {
         self.directory == Directory::Unusable
     }
@@ -381,7 +386,9 @@ pub struct Situation {
     pub has_bootstrapped_alone: bool,
     /// Whether a peer has sent it a message with another log ID.
     pub has_met_other_log: bool,
-    /// Whether its leader contradicts entries that the member has committed.
+    /// Whether it reports another cluster, which may only have claimed to be one.
+    pub has_met_other_cluster: bool,
+    /// Whether the member and its leader or follower have committed different entries.
     pub has_diverged: bool,
     /// A successor against which the operator has chosen the member's cluster.
     pub rejected: Option<u64>,
@@ -404,6 +411,7 @@ impl Situation {
             suffix: 0,
             has_bootstrapped_alone: false,
             has_met_other_log: false,
+            has_met_other_cluster: false,
             has_diverged: false,
             rejected: None,
             without_force: None,

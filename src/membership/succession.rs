@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use norn_knobs::sometimes;
 
 use crate::lineage::Successor;
-use crate::situation::{Data, Server, Situation};
+use crate::situation::{Activity, Data, Directory, Server, Situation};
 
 /// Finds the cluster that has taken the place of the member's own.
 pub(crate) fn find_successor(situation: &Situation) -> Option<Successor> {
@@ -48,11 +48,9 @@ fn succeeds(peer: &Server, other: &Data, own: &Data) -> bool {
     };
 
     // Where no member is registered, only a recovery counts whose operator has known this cluster.
-    let mut starts = other_epoch.history().filter_map(|epoch| epoch.start.as_deref());
-    let is_given_up = starts.any(|start| start.given_up.contains(&own.cluster));
     let is_descendant = fork.own.departure().is_none();
     let is_in_place = own.member_at(&peer.peer_urls).is_some()
-        || is_given_up
+        || other_epoch.has_given_up(own.cluster)
         || (is_descendant && peer.is_listed && is_rival(other, own));
 
     fork.order() == Some(Ordering::Less)
@@ -64,7 +62,7 @@ fn succeeds(peer: &Server, other: &Data, own: &Data) -> bool {
 /// Whether `other` is a related recovery that may have the clients of `own`. A cluster that has
 /// removed a member may have left the host of `other` on purpose.
 fn is_rival(other: &Data, own: &Data) -> bool {
-    let is_recovery = other.epoch_start.as_ref().is_some_and(|start| start.is_recovery);
+    let is_recovery = other.epoch_start.as_ref().is_some_and(|start| start.kind.is_recovery());
 
     is_recovery && !own.has_removed_members && own.epoch().fork(&other.epoch()).is_some()
 }
@@ -78,6 +76,23 @@ fn was_member_of(situation: &Situation, own: &Data, data: &Data) -> bool {
     let was_here = predecessor.is_some_and(|old| old.has_run && old.name == situation.own.name);
 
     has_always_been_alone && data.has_leader && was_here
+}
+
+/// Finds a peer that shows that this member was rolled back to the time just after its recovery,
+/// when it was alone. If it is still a member there, the leader's messages show that too.
+pub fn find_peer_with_later_members(situation: &Situation) -> Option<&Server> {
+    let own = situation.own.data()?;
+    let is_recovered = own.epoch_start.as_ref().is_some_and(|start| start.kind.is_recovery());
+    if !is_recovered || own.members.len() > 1 || own.has_removed_members {
+        return None;
+    }
+
+    let has_removed_it = |(_, data): &(&Server, &Data)| {
+        let is_same_epoch = data.epoch_start.is_some() && data.epoch().is_same(&own.epoch());
+
+        is_same_epoch && data.has_leader && data.has_removed_asker
+    };
+    situation.holders().find(has_removed_it).map(|(peer, _)| peer)
 }
 
 /// Finds the peers that serve another cluster, and may have clients of the member's own.
@@ -116,4 +131,18 @@ pub fn is_claim_reported(situation: &Situation, cluster: u64, url: Option<&Strin
         own.epoch().history().any(|epoch| epoch.cluster.is_none_or(|id| id == cluster));
 
     is_in_history || url.is_some_and(|url| own.member_at(std::slice::from_ref(url)).is_some())
+}
+
+/// Whether the server at `url` has said that it no longer runs a member of `cluster`.
+pub fn has_ended(situation: &Situation, cluster: u64, url: Option<&String>) -> bool {
+    let peer =
+        situation.peers.iter().find(|peer| url.is_some_and(|url| peer.peer_urls.contains(url)));
+
+    match peer.map(|peer| &peer.directory) {
+        Some(Directory::Data(data)) => {
+            data.cluster != cluster || data.activity != Activity::Running
+        }
+        Some(Directory::Empty { .. }) => true,
+        _ => false,
+    }
 }

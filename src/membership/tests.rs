@@ -4,6 +4,8 @@
 mod entry;
 mod first_start;
 
+use std::time::Duration;
+
 use crate::new_cluster::{Obstacle, find_obstacle};
 use crate::succession::find_successor;
 use crate::*;
@@ -34,11 +36,10 @@ fn old(id: u64, index: u64) -> Data {
 
 /// The sole member of a cluster that was recovered from the directory of `from`.
 fn recovered(name: &str, from: &Data, activity: Activity) -> Data {
-    let start = EpochStart {
-        source: from.epoch(),
-        takes_over: activity == Activity::Running,
-        ..EpochStart::default()
-    };
+    let first = from.revision + 1000;
+    let mut start =
+        EpochStart::restored(EpochKind::Restore, from.epoch(), first, Duration::ZERO, 0);
+    start.takes_over = activity == Activity::Running;
 
     Data {
         cluster: NEW + from.member,
@@ -47,7 +48,7 @@ fn recovered(name: &str, from: &Data, activity: Activity) -> Data {
         has_leader: activity == Activity::Running,
         members: vec![member(name, 10 + from.member)],
         epoch_start: Some(start),
-        revision: from.revision + 1000,
+        revision: first,
         position: Some(Position::new(if activity == Activity::Running { 2 } else { 1 }, 1)),
         ..old(0, 1)
     }
@@ -326,19 +327,21 @@ fn sibling_at_a_former_url_stops_only_a_cluster_that_its_operator_has_given_up()
     };
     let own = at_time("a", 1, 10);
 
-    for (is_recovery, given_up, stops) in
-        [(false, vec![], false), (true, vec![], false), (true, vec![own.cluster], true)]
-    {
+    for (kind, given_up, stops) in [
+        (EpochKind::Restore, vec![], false),
+        (EpochKind::Recovery, vec![], false),
+        (EpochKind::Recovery, vec![own.cluster], true),
+    ] {
         let mut later = at_time("c", 3, 20);
         let start = later.epoch_start.as_mut().unwrap();
-        (start.is_recovery, start.given_up) = (is_recovery, given_up);
+        (start.kind, start.given_up) = (kind, given_up);
 
         let mut situation = situation(Mode::Join, [has(own.clone()), silent(), has(later)]);
         for is_listed in [true, false] {
             situation.peers[1].is_listed = is_listed;
 
             assert_eq!(find_successor(&situation).is_some(), stops);
-            assert_eq!(find_other_clusters(&situation).len(), usize::from(is_recovery));
+            assert_eq!(find_other_clusters(&situation).len(), usize::from(kind.is_recovery()));
         }
     }
 }
@@ -350,10 +353,6 @@ fn force_at_another_url_may_be_a_copy() {
         let forced = Data { epoch_start: Some(start), ..old(1, 9) }.epoch();
 
         assert_eq!(forced.recovered_sources().count(), sources);
-        assert_eq!(
-            forced.fork(&old(2, 8).epoch()).unwrap().intended_order().is_some(),
-            sources == 1
-        );
     }
 }
 
@@ -395,6 +394,7 @@ fn forced(name: &str, from: &Data) -> Data {
         leader: from.member,
         members: vec![member(name, from.member)],
         position: Some(Position::new(9, 99)),
+        epoch_start: Some(EpochStart::forced(from.epoch(), &urls(name))),
         ..recovered(name, from, Activity::Running)
     }
 }
@@ -425,7 +425,7 @@ fn history_is_bounded_and_keeps_its_newest_epochs() {
 }
 
 #[test]
-fn record_of_release_0_5_is_read_and_written_unchanged() {
+fn record_of_an_earlier_release_is_converted_and_keeps_its_fields() {
     let first = r#"{"cluster":null,"member":null,"members":[],"position":null,"revision":4,
         "first_revision":9,"epoch":9,"is_recovery":false,"is_earlier_on_purpose":true,
         "is_superseded":false,"initial_state":null}"#;
@@ -435,12 +435,24 @@ fn record_of_release_0_5_is_read_and_written_unchanged() {
         "is_earlier_on_purpose":false,"is_superseded":true,"initial_state":3,"earlier":{first}}}"#
     );
 
-    let start: EpochStart = serde_json::from_str(&json).unwrap();
-    assert_eq!((start.time, start.takes_over), (Some(51), true));
+    let read = |json| serde_json::from_value::<EpochRecord>(json).unwrap().read(Some(NEW));
+    let original: serde_json::Value = serde_json::from_str(&json).unwrap();
+
+    let start = read(original.clone());
+    assert_eq!((start.kind, start.time, start.takes_over), (EpochKind::Recovery, Some(51), true));
+    assert_eq!(
+        start.id,
+        EpochStart::restored(start.kind, start.source.clone(), 50, Duration::ZERO, 0).id
+    );
     assert_eq!(start.source.history().map(|epoch| epoch.revision).collect::<Vec<_>>(), [12, 4]);
 
-    let original: serde_json::Value = serde_json::from_str(&json).unwrap();
-    assert_eq!(serde_json::to_value(&start).unwrap(), original);
+    let written = serde_json::to_value(EpochRecord::from(&start)).unwrap();
+    for (field, value) in
+        original.as_object().unwrap().iter().filter(|(field, _)| *field != "earlier")
+    {
+        assert_eq!(&written[field], value, "{field}");
+    }
+    assert_eq!(read(written), start);
 }
 
 #[test]
@@ -506,7 +518,7 @@ fn recovery_that_has_given_up_is_repeated_only_if_nothing_newer_is_left() {
 #[test]
 fn return_to_an_earlier_time_is_repeated_instead_of_undone() {
     let mut expired = recovered("a", &old(1, 3), Activity::Expired);
-    expired.epoch_start.as_mut().unwrap().is_earlier_on_purpose = true;
+    expired.epoch_start.as_mut().unwrap().kind = EpochKind::Rewind;
 
     for running in [has(old(2, 7)), led(old(2, 7))] {
         let text = assert_advice([has(expired.clone()), running, silent()], Remedy::Recover, "a");
@@ -520,6 +532,16 @@ fn clusters_that_reject_each_others_certificates_get_a_step() {
     situation.peers[1].failure = QueryFailure::Tls;
 
     assert!(advise(&situation).instruction.contains("nornutl recover"));
+}
+
+#[test]
+fn member_that_a_rolled_back_majority_never_had_names_the_rollback() {
+    let mut own = old(4, 9);
+    own.members[0].id = 4;
+    let etcd = |id| led(Data { position: None, ..old(id, 0) });
+
+    let text = assert_advice([has(own), etcd(2), etcd(3)], Remedy::ChooseCluster, "a");
+    assert!(text.contains("rolled back"), "{text}");
 }
 
 #[test]
@@ -723,4 +745,22 @@ fn unlisted_peer_is_an_obstacle_only_if_it_is_related() {
 
         assert_eq!(find_obstacle(&situation).is_some(), is_obstacle);
     }
+}
+
+#[test]
+fn sole_member_was_rolled_back_if_its_own_epoch_has_removed_it() {
+    let mut own = recovered("a", &old(1, 7), Activity::Running);
+    own.epoch_start.as_mut().unwrap().kind = EpochKind::Recovery;
+
+    let is_stopped_by = |peer: &Data| {
+        let situation = situation(Mode::Join, [has(own.clone()), has(peer.clone()), silent()]);
+        find_peer_with_later_members(&situation).is_some()
+    };
+
+    let later = Data { member: 20, has_removed_asker: true, ..own.clone() };
+    assert!(is_stopped_by(&later));
+
+    assert!(!is_stopped_by(&Data { has_removed_asker: false, ..later.clone() }));
+    assert!(!is_stopped_by(&Data { has_leader: false, ..later.clone() }));
+    assert!(!is_stopped_by(&Data { epoch_start: None, ..later }));
 }

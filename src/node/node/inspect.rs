@@ -102,6 +102,11 @@ impl Node {
         is_recent(DropReason::OtherLog) || is_recent(DropReason::NeverAdded)
     }
 
+    /// Whether this member leads, and a follower has recently shown other committed entries.
+    pub fn is_contradicted_by_follower(&self) -> bool {
+        self.is_leader() && self.turn.drops.is_recent(DropReason::BeyondLog, self.turn.now)
+    }
+
     /// What [`crate::NodeInput::Join`] would do now.
     ///
     /// # Errors

@@ -55,6 +55,11 @@ impl LogId {
         message.vote = NodeId(self.in_role(raft, is_from_leader(message.kind)).unwrap_or(0));
     }
 
+    /// Whether a message is known to come from this log.
+    pub(crate) fn is_stamped_on(self, message: &Message) -> bool {
+        self.committed == Some(message.vote.0)
+    }
+
     /// Whether a message of this kind with this stamp comes from another log.
     pub(crate) fn conflicts(self, raft: &RawNode, kind: MessageKind, stamp: NodeId) -> bool {
         // An unknown ID conflicts with none. This member has the opposite role of the sender.

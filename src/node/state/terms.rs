@@ -86,8 +86,7 @@ impl Terms {
         self.entries.push_back(RecordedEntry { term, index, crc });
 
         if self.entries.len() > ENTRIES_MAX {
-            self.after_term = self.entries[0].term;
-            self.entries.retain(|entry| entry.term > self.after_term);
+            self.drop_oldest_term();
         }
     }
 
@@ -120,6 +119,21 @@ impl Terms {
 
         let is_covered = named.term > self.after_term && index <= self.until;
         (is_covered && !self.entries.iter().rev().any(|own| *own == named)).then_some(index)
+    }
+
+    /// The record of the last terms, with at most this many entries.
+    pub fn last(&self, entries: usize) -> Terms {
+        let mut last = self.clone();
+
+        while last.entries.len() > entries {
+            last.drop_oldest_term();
+        }
+        last
+    }
+
+    fn drop_oldest_term(&mut self) {
+        self.after_term = self.entries[0].term;
+        self.entries.retain(|entry| entry.term > self.after_term);
     }
 
     /// Whether the record shows the term of the entry `index`.

@@ -10,7 +10,7 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 pub(crate) use norn_membership::MemberList;
-use norn_membership::{Activity, Epoch, EpochStart, Position};
+use norn_membership::{Activity, Epoch, EpochRecord, EpochStart, Position};
 use norn_node::Member;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -80,7 +80,7 @@ pub(crate) struct Details {
     pub(crate) has_removed_members: bool,
     pub(crate) initial_state: Option<u64>,
     #[serde(rename = "source")]
-    pub(crate) epoch_start: Option<EpochStart>,
+    pub(crate) record: Option<EpochRecord>,
     pub(crate) data_dir: String,
     pub(crate) wal_dir: Option<String>,
     /// Whether the server has `--initial-root-password-file`.
@@ -119,16 +119,15 @@ pub(crate) struct Cluster {
 }
 
 impl Report {
+    pub(crate) fn epoch_start(&self) -> Option<EpochStart> {
+        Some(self.details.record.clone()?.read(Some(self.cluster()?.id)))
+    }
+
     pub(crate) fn cluster(&self) -> Option<&Cluster> {
         match &self.directory {
             Directory::Empty { .. } | Directory::Unusable => None,
             Directory::Initialized(cluster) => Some(cluster),
         }
-    }
-
-    /// The epoch from which the server's own has begun.
-    pub(crate) fn source(&self) -> Option<&Epoch> {
-        self.details.epoch_start.as_ref().map(|start| &start.source)
     }
 
     /// Whether the server takes part in its cluster.
@@ -180,6 +179,8 @@ pub(crate) enum Refusal {
     OtherServer(String),
     #[error("it cannot reach a quorum: {0}")]
     NoQuorum(norn_node::Error),
+    #[error("this member was a standby, and cannot be added as one: {0}")]
+    Standby(norn_node::Error),
     #[error(
         "root has another password than this member's --initial-root-password-file, or none. \
          Correct the file, or let root run nornctl member add for this member's peer URLs"
@@ -250,7 +251,7 @@ impl Query {
             None => source.has_member(self.sender.id),
         };
 
-        own.source().into_iter().flat_map(Epoch::history).any(has_sender)
+        own.epoch_start().is_some_and(|start| start.source.history().any(has_sender))
     }
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn of_running(core: &Core, config: &MemberConfig, sender: u64) -> Rep
             unapplied_writes: unapplied_writes(node),
             has_removed_members: node.members().removed().next().is_some(),
             initial_state: core.membership.lineage.borrow().initial_state,
-            epoch_start: core.membership.lineage.borrow().epoch_start.clone(),
+            record: core.membership.lineage.borrow().record(),
             ..details(config)
         }
     });
@@ -107,7 +107,7 @@ pub(crate) fn of_inspected(
         revision,
         has_removed_members: members.removed().next().is_some(),
         initial_state: lineage.initial_state,
-        epoch_start: lineage.epoch_start.clone(),
+        record: lineage.record(),
         ..details(config)
     };
 

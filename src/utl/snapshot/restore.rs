@@ -6,9 +6,9 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use norn_membership::{Epoch, EpochStart, Lineage};
+use norn_membership::{Epoch, EpochKind, EpochStart, Lineage};
 use norn_mvcc::Revision;
-use norn_node::{Member, Members, lineage_of_database};
+use norn_node::{Member, Members, Terms, lineage_of_database, terms_of_database};
 use norn_storage::bbolt::BoltError;
 
 use crate::bbolt::{BucketEdit, Database, DatabaseError};
@@ -53,6 +53,14 @@ pub struct RestoredMember {
     pub members: Vec<Member>,
 }
 
+/// What a new epoch records about the terms of its source.
+pub(crate) fn record_of_terms(terms: &Terms) -> serde_json::Value {
+    // Every report has the record of every epoch. A term has up to two entries.
+    const ENTRIES_MAX: usize = 16;
+
+    serde_json::to_value(terms.last(ENTRIES_MAX)).expect("plain data has a JSON form")
+}
+
 impl RestoreOptions<'_> {
     /// Writes the member's data directory.
     ///
@@ -84,7 +92,10 @@ impl RestoreOptions<'_> {
         };
 
         let first = source.revision.saturating_add_unsigned(self.bump_revision);
-        let epoch_start = Some(EpochStart::restored(source, first, now, 0));
+        let epoch_start = Some(EpochStart {
+            source_terms: record_of_terms(&terms_of_database(&from.reader)?),
+            ..EpochStart::restored(EpochKind::Restore, source, first, now, 0)
+        });
 
         self.restore_edited(
             from,
