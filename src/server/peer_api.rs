@@ -340,7 +340,14 @@ fn check_addresses(core: &Core, message: &norn_raft::Message) -> Option<Response
     }
     if message.to.0 != core.transport.id() {
         sometimes!("a raft message is posted to another member's ID");
-        return Some(refuse("cannot process message to mismatch member"));
+        let mut refusal = refuse("cannot process message to mismatch member");
+
+        // etcd stops at a 403, as if it had been removed. A member that still addresses this one's
+        // predecessor only lags behind, or was rolled back.
+        if core.transport.is_removed(message.to.0) {
+            *refusal.status_mut() = http::StatusCode::PRECONDITION_FAILED;
+        }
+        return Some(refusal);
     }
     None
 }

@@ -31,6 +31,7 @@ enum Accident {
     LostMajority,
     DivergedSurvivors,
     RolledBackMajority,
+    RolledBackSurvivor,
     OlderSurvivorRecovered,
     TwoRecoveries,
     OlderBackupAfterNewer,
@@ -45,7 +46,7 @@ enum Accident {
     RestoreOnOneMember,
 }
 
-const ACCIDENTS: [Accident; 19] = {
+const ACCIDENTS: [Accident; 20] = {
     use Accident::*;
     [
         LateVolumes,
@@ -53,6 +54,7 @@ const ACCIDENTS: [Accident; 19] = {
         LostMajority,
         DivergedSurvivors,
         RolledBackMajority,
+        RolledBackSurvivor,
         OlderSurvivorRecovered,
         TwoRecoveries,
         OlderBackupAfterNewer,
@@ -99,6 +101,7 @@ async fn cause(accident: Accident, site: &mut Site) -> CheckResult {
         Accident::LostMajority => volumes::lose_majority(site).await,
         Accident::DivergedSurvivors => histories::keep_diverged_survivors(site).await,
         Accident::RolledBackMajority => histories::roll_back_majority(site).await,
+        Accident::RolledBackSurvivor => histories::roll_back_survivor(site).await,
         Accident::OlderBackupAfterNewer => histories::restore_older_backup(site).await,
         Accident::OlderSurvivorRecovered => recoveries::recover_older_survivor(site).await,
         Accident::TwoRecoveries => recoveries::recover_twice(site).await,

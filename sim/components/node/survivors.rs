@@ -3,11 +3,13 @@
 //! A case begins with diverged logs. Each server then keeps its log, loses it, or does not respond.
 //! The model is Raft's rule for elections: a log that would lose one may lack committed entries.
 
+use std::time::Duration;
+
 use norn_harness::rng::Rng;
 
 use norn_membership::{
-    Activity, Data, Directory, EpochStart, Member, Mode, Position, Remedy, Server, Situation, Step,
-    Verdict, advise, decide,
+    Activity, Data, Directory, EpochKind, EpochStart, Member, Mode, Position, Remedy, Server,
+    Situation, Step, Verdict, advise, decide,
 };
 
 use super::Steps;
@@ -135,7 +137,11 @@ impl Disaster {
 
         let mut start = EpochStart::forced(copy.epoch(), &[]);
         start.source.revision = last.index.cast_signed();
-        start.first_revision = (!is_forced).then_some(i64::from(u32::MAX));
+        if !is_forced {
+            let first = i64::from(u32::MAX);
+            start =
+                EpochStart::restored(EpochKind::Restore, start.source, first, Duration::ZERO, 0);
+        }
 
         let mut new = copy.clone();
         new.cluster = if is_forced { CLUSTER } else { RECOVERED_CLUSTER };

@@ -3,7 +3,7 @@
 //! A member that has lost its disk has forgotten its votes and acknowledgements, but its flags give
 //! it the same ID again. Only its peers can tell it from a new member.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use norn_knobs::sometimes;
 use norn_membership::DIVERGED;
@@ -16,23 +16,33 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
 
+/// So many rejections of an entry that a follower has acknowledged cannot all be delayed ones. A
+/// follower that is stuck sends one for each heartbeat.
+const REJECTIONS_MAX: u32 = 30;
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PeerFilter {
     /// Whether the log was complete at startup, so that it does not come from a restore.
     was_bootstrapped_here: bool,
     /// Peers that have confirmed that this member has not run before.
     pub(crate) confirmations: BTreeSet<NodeId>,
+    /// For each follower, the last acknowledged entry that it has rejected, and how often.
+    rejections: BTreeMap<NodeId, (Index, u32)>,
 }
 
 impl PeerFilter {
     pub(crate) fn new(raft: &RawNode) -> PeerFilter {
         let was_bootstrapped_here = raft.first_index() == Index(1);
-        PeerFilter { was_bootstrapped_here, confirmations: BTreeSet::new() }
+        PeerFilter {
+            was_bootstrapped_here,
+            confirmations: BTreeSet::new(),
+            rejections: BTreeMap::new(),
+        }
     }
 
     /// Checks that raft may see a message. If not, the drop is logged.
     pub(crate) fn check(
-        &self,
+        &mut self,
         turn: &mut Turn,
         raft: &RawNode,
         state: &State,
@@ -45,16 +55,18 @@ impl PeerFilter {
         } else if !self.confirmations.contains(&from) && needs_bootstrap_check(turn, raft, state) {
             DropReason::Unconfirmed
         } else if from != state.id && has_always_been_alone(raft, state) {
-            // A restored member only drops the message, and does not stop: the operator wants it to
-            // run rather than the old members.
-            if self.was_bootstrapped_here {
+            // Beside another log, a restored member only drops the message: the operator wants it
+            // to run rather than the old members.
+            if state.log_id.is_stamped_on(message) {
+                stop_as_rolled_back(turn, raft, message);
+            } else if self.was_bootstrapped_here {
                 stop_if_superseded(turn, raft, message);
             }
             DropReason::NeverAdded
         } else if state.log_id.conflicts(raft, message.kind, message.vote) {
             sometimes!("a message comes from a log of another origin");
             DropReason::OtherLog
-        } else if acknowledges_beyond_log(raft, message) {
+        } else if acknowledges_beyond_log(raft, message) || self.keeps_rejecting(raft, message) {
             DropReason::BeyondLog
         } else {
             return Ok(());
@@ -62,6 +74,27 @@ impl PeerFilter {
 
         turn.log_drop(reason, message);
         Err(reason)
+    }
+
+    /// A follower that runs etcd acknowledges its commit index without comparing the entry. If that
+    /// differs from the leader's, it then rejects every append that follows it.
+    fn keeps_rejecting(&mut self, raft: &RawNode, message: &Message) -> bool {
+        let is_rejection = message.kind == MessageKind::AppResp && message.reject;
+        if !(is_rejection && raft.is_leader() && message.term == raft.term()) {
+            return false;
+        }
+
+        let progress = raft.progress().find(|(id, _)| *id == message.from);
+        let was_acknowledged = progress.is_some_and(|(_, own)| own.matched == message.index);
+        if !was_acknowledged {
+            return false;
+        }
+
+        let (index, count) = self.rejections.entry(message.from).or_default();
+        *count = if *index == message.index { count.saturating_add(1) } else { 1 };
+        *index = message.index;
+
+        *count > REJECTIONS_MAX
     }
 }
 
@@ -136,6 +169,21 @@ fn has_always_been_alone(raft: &RawNode, state: &State) -> bool {
         && members.removed().next().is_none()
         && *applied >= raft.first_index().prev()
         && unapplied.all(|entry| entry.kind == EntryKind::Normal)
+}
+
+/// Stops the node if the message comes from a leader of its own log, which has therefore had more
+/// members than this copy knows. The member may have acknowledged writes since its start.
+fn stop_as_rolled_back(turn: &mut Turn, raft: &RawNode, message: &Message) {
+    use MessageKind::{App, Heartbeat, Snap};
+    if matches!(message.kind, App | Heartbeat | Snap) {
+        sometimes!("a member was rolled back to a time at which it was alone");
+        turn.fail(&format!(
+            "member {leader} leads the cluster of member {id}, whose disk was rolled back to a \
+             time at which it was the only member. Keep its files; {DIVERGED}",
+            id = raft.id(),
+            leader = message.from,
+        ));
+    }
 }
 
 /// Stops the node if the message comes from a leader. A leader that counts this member as its

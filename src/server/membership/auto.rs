@@ -72,11 +72,11 @@ impl Entry {
         let is_member = |report: &&Report| {
             report.is_running() && report.cluster().is_some_and(|cluster| cluster.id == id)
         };
-        let members = || round.values().flatten().filter(is_member).map(|report| &report.details);
+        let members = || round.values().flatten().filter(is_member);
 
         let lineage = Lineage {
-            epoch_start: members().find_map(|details| details.epoch_start.clone()),
-            initial_state: members().find_map(|details| details.initial_state),
+            epoch_start: members().find_map(Report::epoch_start),
+            initial_state: members().find_map(|report| report.details.initial_state),
             ..Lineage::new(id)
         };
         Entry { lineage: Some(lineage).filter(|lineage| *lineage != Lineage::new(id)), ..self }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use futures_util::future::join;
 use norn_knobs::sometimes;
 use norn_membership::{
-    Advice, Data, Directory, Epoch, Member, Remedy, Server, Situation, Verdict, advise, decide,
-    find_other_clusters, is_claim_reported,
+    Advice, DIVERGED, Data, Directory, Epoch, Member, Remedy, Server, Situation, Verdict, advise,
+    decide, find_other_clusters, find_peer_with_later_members, has_ended, is_claim_reported,
 };
-use norn_node::{NodeInput, cluster_id, is_generated_member_id};
+use norn_node::{Node, NodeInput, cluster_id, is_generated_member_id};
 
 use super::protocol::{self, Origin, Sender};
 use super::report;
@@ -43,6 +43,8 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
     // The first survey is due at once, because a successor may have started while this member was
     // down.
     let mut surveyed_at: Option<Instant> = None;
+    // A refused certificate stays reported between two surveys.
+    let mut has_tls_error = false;
 
     loop {
         runtime::select! {
@@ -63,16 +65,21 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         let is_leaderless = led_at.elapsed() > Duration::from_millis(election_timeout);
         core.membership.status.missing_members.set(count_missing_members(&core, &config));
         let is_survey_due = surveyed_at.is_none_or(|at| at.elapsed() >= STRANGERS_INTERVAL)
-            && knows_strangers(&core, &config);
+            && (has_tls_error || knows_strangers(&core, &config) || misses_peer(&core));
+        let is_contradicted = core.with_node(Node::is_contradicted_by_follower);
         let has_met_others = !encounters.recent().is_empty() || !found.recent().is_empty();
-        if !(is_leaderless || has_met_others || is_survey_due) {
+        if !(is_leaderless || has_met_others || is_contradicted || is_survey_due) {
             core.membership.status.other_clusters.set(0);
-            core.membership.status.set_finding(None);
+            if !has_tls_error {
+                core.membership.status.set_finding(None);
+            }
             continue;
         }
 
-        let situation = survey(&core, &config).await;
+        let mut situation = survey(&core, &config).await;
+        situation.has_diverged = is_contradicted;
         surveyed_at = Some(Instant::now());
+        has_tls_error = situation.peers.iter().any(Server::has_tls_error);
 
         if let Verdict::Stop(successor) = decide(&situation) {
             sometimes!("a running member stops for a successor cluster");
@@ -82,16 +89,39 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
             return;
         }
 
+        if let Some(peer) = find_peer_with_later_members(&situation) {
+            let reason = format!(
+                "{} runs the cluster of this member, whose disk was rolled back to a time at which \
+                 it was the only member. Keep its files; {DIVERGED}",
+                peer.name
+            );
+            core.enqueue(NodeInput::Fail { reason });
+            return;
+        }
+
         record_other_clusters(&core, &config, &situation, &found).await;
 
         let mut claims = encounters.recent();
         claims.retain(|(cluster, url)| is_claim_reported(&situation, *cluster, url.as_ref()));
-        let others: OtherClusters = claims.into_iter().chain(found.recent()).collect();
+        claims.extend(found.recent());
+        claims.retain(|(cluster, url)| !has_ended(&situation, *cluster, url.as_ref()));
+        let others: OtherClusters = claims.into_iter().collect();
+        situation.has_met_other_cluster = !others.is_empty();
+
+        let has_leader = situation.own.data().is_some_and(|own| own.has_leader);
+        let is_wrong = if has_leader { has_tls_error || is_contradicted } else { is_leaderless };
+        let is_reported = is_wrong || !others.is_empty();
 
         core.membership.status.other_clusters.set(others.len());
-        core.membership.status.set_finding(finding(&core, &situation, others, is_leaderless));
+        core.membership.status.set_finding(is_reported.then(|| finding(&core, &situation, others)));
         time::sleep(SURVEY_INTERVAL).await;
     }
+}
+
+/// Whether this member cannot dial a peer. Another cluster may have taken that URL.
+fn misses_peer(core: &Core) -> bool {
+    let peers = core.transport.peer_ids();
+    core.with_node(|node| peers.iter().any(|id| node.active_since(*id).is_none()))
 }
 
 /// Whether a member is registered with one of these URLs.
@@ -145,7 +175,8 @@ fn recovered_elsewhere(core: &Core) -> Option<Epoch> {
 }
 
 /// Queries the unlisted members of the source, and returns those that have an epoch in common with
-/// this one. The query names neither this cluster nor a URL, so whoever is there reports nothing.
+/// this one, or may have. The query names neither this cluster nor a URL, so whoever is there
+/// reports nothing.
 async fn survey_source(core: &Core, config: &MemberConfig, own: &Data) -> Vec<Server> {
     let Some(source) = recovered_elsewhere(core) else { return Vec::new() };
 
@@ -158,7 +189,9 @@ async fn survey_source(core: &Core, config: &MemberConfig, own: &Data) -> Vec<Se
 
     let epoch = own.epoch();
     let mut peers = survey.run(Directory::Data(own.clone())).await.peers;
-    peers.retain(|peer| peer.data().is_some_and(|data| epoch.fork(&data.epoch()).is_some()));
+    let is_related = |data: &Data| epoch.fork(&data.epoch()).is_some();
+
+    peers.retain(|peer| peer.has_tls_error() || peer.data().is_some_and(is_related));
     peers
 }
 
@@ -239,18 +272,9 @@ async fn record_other_clusters(
     }
 }
 
-/// What the operator should know, or `None` if all is well.
-fn finding(
-    core: &Core,
-    situation: &Situation,
-    others: OtherClusters,
-    was_leaderless: bool,
-) -> Option<Advice> {
+/// What the operator should know.
+fn finding(core: &Core, situation: &Situation, others: OtherClusters) -> Advice {
     let has_leader = situation.own.data().is_some_and(|own| own.has_leader);
-    if others.is_empty() && (has_leader || !was_leaderless) {
-        return None;
-    }
-
     let mut advice = advise(situation);
 
     // Name the clusters that were met, since they may not be among the surveyed peers.
@@ -267,5 +291,5 @@ fn finding(
         }
     }
 
-    Some(advice)
+    advice
 }

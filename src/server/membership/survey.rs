@@ -327,7 +327,7 @@ pub(crate) fn own_urls(config: &MemberConfig) -> Vec<String> {
 /// The URLs at which a new cluster takes the place of older ones. A recovery claims those of its
 /// whole list, because its copy may be older than its own host.
 pub(crate) fn claimed_urls(config: &MemberConfig, start: &EpochStart) -> Vec<String> {
-    let listed = config.initial_cluster.values().flatten().filter(|_| start.is_recovery);
+    let listed = config.initial_cluster.values().flatten().filter(|_| start.kind.is_recovery());
 
     listed.cloned().chain(own_urls(config)).collect()
 }
@@ -349,7 +349,7 @@ pub(crate) fn data_of(report: &Report) -> Option<Data> {
         unapplied_writes: details.unapplied_writes,
         has_removed_members: details.has_removed_members,
         initial_state: details.initial_state,
-        epoch_start: details.epoch_start.clone(),
+        epoch_start: report.epoch_start(),
         ..cluster_data(report.id, report.cluster()?)
     })
 }

@@ -100,6 +100,7 @@ impl WaitStatus {
                 [("reason", (&advice.finding).into()), ("remedy", (&advice.instruction).into())];
             match advice.remedy {
                 Remedy::ChooseCluster => self.log.error("two clusters have met", &fields),
+                Remedy::CorrectFlags => self.log.warn("cannot ask a peer", &fields),
                 _ => self.log.warn("this member has no leader", &fields),
             }
         }

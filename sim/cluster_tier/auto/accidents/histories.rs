@@ -17,6 +17,7 @@ const LEAD_ENTRIES: u64 = 10;
 const TAKES_WRITES: &str = "A cluster with a quorum takes writes.";
 const KEEPS_ITS_HISTORY: &str =
     "A member whose committed entries the leader contradicts keeps them, and asks for a choice.";
+const STOPS_ALONE: &str = "A member that was rolled back does not serve beside its majority.";
 
 fn committed(site: &Site, host: Host) -> u64 {
     site.deployment.volume(&site.deployment.pod(host)).committed_index
@@ -90,6 +91,40 @@ pub(super) async fn roll_back_majority(site: &mut Site) -> CheckResult {
         site.empty_disk(host);
     }
     site.start_all(&hosts);
+    Ok(())
+}
+
+/// A recovered member returns to the time at which it was alone, after the others have joined it.
+pub(super) async fn roll_back_survivor(site: &mut Site) -> CheckResult {
+    let hosts = site.shuffled_hosts();
+    let (survivor, others) = (hosts[0], &hosts[1..]);
+
+    site.stop_all(&hosts);
+    site.keep_only_writes_on(&[survivor]);
+    site.empty_disks(others);
+
+    recover_in_place(site, survivor, Tool::Recover)?;
+    site.start(survivor);
+    site.wait_for(survivor).await?;
+    site.run_for_a_while().await;
+    let copy = copy_of(survivor);
+
+    site.start_all(others);
+    site.wait_for_all().await?;
+    site.stop(survivor);
+    site.run_for_a_while().await;
+
+    // Until a leader reaches it, the member acknowledges writes, which the operator gives up.
+    let acknowledged_before = site.deployment.acknowledged.borrow().len();
+    site.exchange_disk(survivor, site.new_volume(copy));
+    site.deployment.pods.borrow_mut()[survivor].may_fail = true;
+    site.start(survivor);
+
+    wait_for_choice(survivor).await?;
+    site.expect(STOPS_ALONE, "it stops", || site.status(survivor).is_none()).await?;
+    site.observe(STOPS_ALONE, "it stays idle", || site.status(survivor).is_none()).await?;
+
+    site.deployment.acknowledged.borrow_mut().truncate(acknowledged_before);
     Ok(())
 }
 

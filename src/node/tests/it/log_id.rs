@@ -185,3 +185,22 @@ fn acknowledgement_beyond_the_leaders_log_is_reported() {
     let drops = world.logged(leader, "dropped a message from a peer");
     assert!(drops.iter().any(|drop| drop["reason"].contains("this leader lacks")), "{drops:?}");
 }
+
+/// A rolled-back etcd acknowledges its own commit index, and rejects every append after that.
+#[test]
+fn follower_that_keeps_rejecting_an_acknowledged_entry_is_reported() {
+    let mut world = TestCluster::new(3, |_| {});
+    let leader = world.run_until_serving();
+    let follower = *world.nodes.keys().find(|id| **id != leader).unwrap();
+    world.run(100);
+
+    let raft = world.node(leader).raft();
+    let response = Message::new(MessageKind::AppResp, NodeId(leader));
+    let (from, term, index) = (NodeId(follower), raft.term(), raft.last_index());
+    let rejection = Message { from, term, index, reject: true, ..response };
+
+    for (count, is_reported) in [(5, false), (50, true)] {
+        (0..count).for_each(|_| world.input(leader, NodeInput::Message(rejection.clone())));
+        assert_eq!(world.node(leader).is_contradicted_by_follower(), is_reported);
+    }
+}

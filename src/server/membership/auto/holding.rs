@@ -33,7 +33,7 @@ impl NewCluster {
     /// Prepares a survey of the list, and of the members that this cluster replaces.
     pub(crate) fn survey<'a>(&self, config: &'a MemberConfig, dialer: &'a Dialer) -> Survey<'a> {
         let mut survey = Survey::of_list(config, dialer);
-        if let Some(start) = &self.report.details.epoch_start {
+        if let Some(start) = &self.report.epoch_start() {
             survey.origin = start.source.cluster.map(Origin::of_cluster);
             survey.add_replaced_members(start);
         }

@@ -5,9 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Extensions, Request, Response};
 use hyper::body::Incoming;
+use norn_knobs::sometimes;
 use norn_node::{
     JoinRefusal, JoinRequest, JoinStep, Method, NodeInput, is_peer_url, parse_version,
 };
+use norn_proto::etcdserverpb as pb;
+use prost::Message as _;
 
 use super::credential;
 use crate::config::MemberConfig;
@@ -116,6 +119,9 @@ async fn admit(
         Err(JoinRefusal::AlreadyVotes) => return Ok(()),
         Err(refusal) => return Err(Refusal::Leader(refusal)),
         Ok(JoinStep::Promote) => "promoting",
+        Ok(JoinStep::AddLearner) if is_former_standby(core, &request) => {
+            return add_standby(core, &extensions, request).await;
+        }
         Ok(JoinStep::AddLearner) => "adding",
         Ok(_) => "replacing",
     };
@@ -126,6 +132,34 @@ async fn admit(
     core.observers.audit.record_download(&download, result, is_rejected);
     core.enqueue(NodeInput::Join(request));
     Ok(())
+}
+
+/// Whether the sender was a standby before a recovery, and no member has its URL now.
+fn is_former_standby(core: &Core, request: &JoinRequest) -> bool {
+    let was_standby = core.membership.lineage.borrow().epoch().had_standby_at(&request.peer_urls);
+
+    let mut at_known_url = request.clone();
+    at_known_url.may_use_new_url = false;
+
+    was_standby
+        && core.with_node(|node| node.join_step(&at_known_url)) == Err(JoinRefusal::NoCredential)
+}
+
+/// Adds a learner as an operator would, so that nothing promotes it. The sender then takes its ID.
+async fn add_standby(
+    core: &Core,
+    extensions: &Extensions,
+    request: JoinRequest,
+) -> Result<(), Refusal> {
+    sometimes!("a standby is added again after a recovery");
+
+    let download = PeerDownload::new("MemberJoin", extensions, Some(request.id));
+    let is_rejected = false;
+    core.observers.audit.record_download(&download, "adding", is_rejected);
+
+    let add = pb::MemberAddRequest { peer_ur_ls: request.peer_urls, is_learner: true };
+    let added = core.call(Method::MemberAdd, add.encode_to_vec().into()).await;
+    added.map(drop).map_err(Refusal::Standby)
 }
 
 /// Whether the sender has shown a credential. A wrong proof is an error.
