@@ -1,4 +1,4 @@
-//! `recover`: makes a new cluster from the latest copy of the data.
+//! `recover`: makes a new cluster from the copy that has all writes.
 //!
 //! ```text
 //!   arguments ──> input ──> selection ──> plan ──> next_steps

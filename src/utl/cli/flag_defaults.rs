@@ -84,10 +84,15 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     command(
         "recover",
         "<data directory, snapshot or continuous backup>...",
-        "Creates a new cluster from the latest copy of the data",
+        "Creates a new cluster from the copy that has all writes",
         &[
             flag("yes", Bool, "false", "skip the confirmation prompt"),
-            flag("use", Text, "", "the copy to recover from (default: the latest one)"),
+            flag(
+                "use",
+                Text,
+                "",
+                "the copy to recover from (default: the one that contains all others)",
+            ),
             flag("to", Text, "", "go back to this time or revision of the continuous backup"),
             flag(
                 "old-users",

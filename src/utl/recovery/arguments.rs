@@ -69,7 +69,12 @@ impl Arguments {
                 None => open(number, backup::LATEST)?,
             };
             input.note_later_revisions(&timelines);
+            let chosen = input.backup().map(|restored| restored.timeline);
             self.named.push(input);
+
+            for other in timelines.iter().filter(|other| Some(other.number) != chosen) {
+                self.compare(target, other, other.is_current.then(|| open_last(other)));
+            }
             return Ok(());
         }
 
@@ -99,17 +104,28 @@ impl Arguments {
         }
 
         for (age, timeline) in earlier.into_iter().rev().enumerate() {
-            let Timeline { number, revision, .. } = timeline;
-            let input = (age < EARLIER_TIMELINES_MAX).then(|| open_last(&timeline));
-            match input {
-                Some(Ok(input)) => self.found.push(input),
-                _ => println!(
-                    "not compared: timeline {number} of {target}, which ends at revision \
-                     {revision}. To read it, pass --timeline {number}"
-                ),
-            }
+            let opened = (age < EARLIER_TIMELINES_MAX).then(|| open_last(&timeline));
+            self.compare(target, &timeline, opened);
         }
         Ok(())
+    }
+
+    /// Adds a timeline that is never chosen, or says that it has not been read.
+    fn compare(
+        &mut self,
+        target: &str,
+        timeline: &Timeline,
+        opened: Option<CommandResult<RecoveryInput>>,
+    ) {
+        let Timeline { number, revision, .. } = timeline;
+
+        match opened {
+            Some(Ok(input)) => self.found.push(input),
+            _ => println!(
+                "not compared: timeline {number} of {target}, which ends at revision {revision}. To \
+                 read it, pass --timeline {number}"
+            ),
+        }
     }
 
     fn open_path(&mut self, line: &CommandLine, path: &Path) -> Result<(), InputError> {

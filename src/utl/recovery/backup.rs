@@ -1,10 +1,11 @@
 //! Reads a continuous backup through `nornbackup`, which has the client for object stores.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 
 use norn_command::flags::CommandLine;
+use norn_command::program;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -83,7 +84,7 @@ pub(super) fn is_timeline(path: &Path) -> bool {
 
 /// Lists the timelines of a backup, oldest first.
 pub(super) fn list(target: &str, line: &CommandLine) -> Result<Vec<Timeline>, BackupError> {
-    run(Command::new(program()).arg("list"), target, line)
+    run(Command::new(program::sibling(PROGRAM)).arg("list"), target, line)
 }
 
 /// Builds a temporary snapshot of a point, which has the syntax of `--to`.
@@ -96,7 +97,7 @@ pub(super) fn restore(
     let scratch = source::temporary_dir()?;
     let snapshot = scratch.path().join("db");
 
-    let mut command = Command::new(program());
+    let mut command = Command::new(program::sibling(PROGRAM));
     command.args(["restore", &format!("--to={point}"), "--output"]).arg(&snapshot);
     command.args(timeline.map(|number| format!("--timeline={number}")));
     command.args(line.bool("old-users").then_some("--old-users"));
@@ -125,10 +126,4 @@ fn run<T: DeserializeOwned>(
     }
 
     Ok(serde_json::from_slice(&output.stdout)?)
-}
-
-/// The program beside this one, or else the one in `PATH`.
-fn program() -> PathBuf {
-    let beside = std::env::current_exe().map(|own| own.with_file_name(PROGRAM));
-    beside.ok().filter(|path| path.is_file()).unwrap_or_else(|| PROGRAM.into())
 }

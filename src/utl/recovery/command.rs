@@ -73,7 +73,7 @@ fn recover(
     selection::share_records(&mut contents);
     selection::mark_diverged(&mut contents);
 
-    let index = choose(line, &named, show)?;
+    let index = choose(line, &named, &found, show)?;
     let mut chosen = named.remove(index);
     let database = chosen.export().map_err(command_error)?;
 
@@ -102,10 +102,12 @@ fn recover(
     Ok(plan.target)
 }
 
-/// Returns the index of the copy that the flags select, or else of the latest one.
+/// Returns the index of the copy that the flags select, or else of the one that contains all
+/// others. `timelines` are the further ones of a backup, which are never chosen.
 fn choose(
     line: &CommandLine,
     inputs: &[RecoveryInput],
+    timelines: &[RecoveryInput],
     show: &mut dyn FnMut(&str),
 ) -> CommandResult<usize> {
     let is_selected = |input: &RecoveryInput| {
@@ -122,17 +124,24 @@ fn choose(
     }
 
     let (one, other) = match selection::recommend(&contents) {
-        Ok(best) => return Ok(selected[best]),
+        Ok(best) => {
+            let chosen = &inputs[selected[best]];
+            let has_chosen = ["use", "to", "timeline"].iter().any(|flag| line.is_set(flag));
+            let has_more =
+                |other: &&RecoveryInput| !other.contents.surplus_over(&chosen.contents).is_empty();
+
+            // A cluster beside the real one gives up nothing.
+            match timelines.iter().find(has_more) {
+                Some(other) if !has_chosen && copy_flag(line).is_none() => (chosen, other),
+                _ => return Ok(selected[best]),
+            }
+        }
         Err(Unordered(one, other)) => (&inputs[selected[one]], &inputs[selected[other]]),
     };
 
     show(&report::differences(one, other));
     failed(format!(
-        "cannot tell whether {} or {} is the later copy, so nothing was changed: {}. Choose one with \
-         {} or {}",
-        one.label(),
-        other.label(),
-        report::why_unordered(&one.contents, &other.contents),
+        "no copy has all the writes, so nothing was changed. Choose one with {} or {}",
         one.selecting_flags(),
         other.selecting_flags()
     ))

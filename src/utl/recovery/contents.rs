@@ -3,8 +3,9 @@
 
 use std::ops::RangeInclusive;
 
-use norn_membership::{Epoch, Position};
+use norn_membership::{Branch, Epoch, Position};
 use norn_node::Terms;
+use serde::Deserialize as _;
 
 use super::history::{History, Overlap};
 
@@ -169,18 +170,28 @@ impl Contents {
             }
             _ => false,
         };
-        let conflicts =
-            |own: &Terms| other.terms.iter().any(|theirs| own.first_conflict(theirs).is_some());
-        let terms_differ = self.terms.iter().any(conflicts);
-        let logs_differ = timelines_differ
-            || terms_differ
-            || self.cannot_follow(other)
-            || other.cannot_follow(self);
+        let logs_differ =
+            timelines_differ || self.cannot_follow(other) || other.cannot_follow(self);
 
-        self.has_diverged
+        // A recovery begins a new log, and records the last terms of its source.
+        let (own, theirs) = (self.terms_in(&fork.own), other.terms_in(&fork.other));
+        let conflicts =
+            |own: &Terms| theirs.iter().any(|theirs| own.first_conflict(theirs).is_some());
+        let terms_differ = own.iter().any(conflicts);
+
+        terms_differ
+            || self.has_diverged
             || other.has_diverged
             || records_differ
             || (self.is_same_epoch(other) && logs_differ)
+    }
+
+    /// The terms of the epoch that this copy has in common with another, as far as they are known.
+    fn terms_in(&self, branch: &Branch) -> Vec<Terms> {
+        match branch.departure() {
+            Some(start) => Terms::deserialize(&start.source_terms).into_iter().collect(),
+            None => self.terms.clone(),
+        }
     }
 
     /// Whether the end of this copy's log cannot be in one log with what `other` has committed.

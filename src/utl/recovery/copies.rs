@@ -48,9 +48,11 @@ impl Copies {
         &later.max_by_key(|other| other.candidate.index).unwrap_or(chosen).candidate.members
     }
 
-    /// The IDs of the other clusters that the named copies belong to, or have stopped for.
+    /// The IDs of the other clusters that the named copies and timelines belong to, or have stopped
+    /// for.
     pub(super) fn other_clusters(&self) -> Vec<u64> {
-        let named = || [&self.chosen].into_iter().chain(&self.named);
+        let timelines = || self.found.iter().filter(|found| found.backup().is_some());
+        let named = || [&self.chosen].into_iter().chain(&self.named).chain(timelines());
         let successors = named().filter_map(|copy| copy.candidate.lineage.successor.as_ref());
 
         let mut clusters: BTreeSet<u64> = successors.map(|successor| successor.cluster).collect();

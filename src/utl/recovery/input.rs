@@ -148,16 +148,12 @@ impl RecoveryInput {
     pub(super) fn note_later_revisions(&mut self, timelines: &[Timeline]) {
         let InputKind::Backup(restored, _) = &mut self.kind else { return };
 
-        for Timeline { number, revision, .. } in timelines {
-            let later = revision - self.candidate.revision;
+        let own = timelines.iter().find(|timeline| timeline.number == restored.timeline);
+        let later = own.map_or(0, |own| own.revision - self.candidate.revision);
 
-            if *number != restored.timeline {
-                println!("not compared: timeline {number}, which ends at revision {revision}");
-            } else if later > 0 {
-                restored
-                    .notes
-                    .push(format!("GIVEN UP: the later revisions of the backup, {later} in all."));
-            }
+        if later > 0 {
+            let note = format!("GIVEN UP: the later revisions of the backup, {later} in all.");
+            restored.notes.push(note);
         }
     }
 

@@ -6,16 +6,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_membership::{
-    Data, Directory, Epoch, EpochStart, Lineage, Member, Mode, Position, Server, Situation,
-    Verdict, decide, find_other_clusters, first_revision,
+    Data, Directory, Epoch, EpochKind, EpochStart, Lineage, Member, Mode, Position, Server,
+    Situation, Verdict, decide, find_other_clusters, first_revision,
 };
 use norn_mvcc::KeyValue;
+use norn_node::Terms;
 use proptest::prelude::*;
-use proptest::sample::Index;
+use proptest::sample::{Index, select};
+use serde_json::{Value, json};
 
 use super::contents::{Contents, Precision};
 use super::history::History;
 use super::selection::{mark_diverged, recommend, share_records};
+use crate::snapshot::restore::record_of_terms;
 
 /// 2027-01-01, as a Unix time. Each step takes a minute.
 const START: Duration = Duration::from_secs(1_798_761_600);
@@ -30,9 +33,9 @@ enum Step {
         is_deletion: bool,
     },
     Compact,
-    Copy {
-        is_snapshot: bool,
-    },
+    Copy(Form),
+    /// The cluster's disk returns to one of its copies, which may be from just after a recovery.
+    RollBack(Index),
     /// The cluster's only member is replaced by one on this host.
     Move {
         host: u8,
@@ -42,27 +45,43 @@ enum Step {
         copies: Vec<Index>,
         used: Option<Index>,
         host: u8,
-        is_separate: bool,
+        tool: Tool,
     },
     Bootstrap {
         host: u8,
     },
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    Directory,
+    Snapshot,
+    /// A timeline in the backup target that all clusters share.
+    Timeline,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tool {
+    Recover,
+    Separate,
+    /// `snapshot restore`. The other steps may never return to its cluster.
+    Restore,
+}
+
 /// Each step comes with the choice of its cluster.
 fn steps() -> impl Strategy<Value = Vec<(Index, Step)>> {
     let copies = prop::collection::vec(any::<Index>(), 1..4);
-    let recover = (copies, any::<Option<Index>>(), 0..HOSTS, prop::bool::weighted(0.2));
+    let tools = select(&[Tool::Recover, Tool::Recover, Tool::Separate, Tool::Restore]);
+    let recover = (copies, any::<Option<Index>>(), 0..HOSTS, tools);
 
     let step = prop_oneof![
         12 => (0..KEYS, prop::bool::weighted(0.2))
             .prop_map(|(key, is_deletion)| Step::Write { key, is_deletion }),
         2 => Just(Step::Compact),
-        6 => any::<bool>().prop_map(|is_snapshot| Step::Copy { is_snapshot }),
+        6 => select(&[Form::Directory, Form::Snapshot, Form::Timeline]).prop_map(Step::Copy),
+        1 => any::<Index>().prop_map(Step::RollBack),
         2 => (0..HOSTS).prop_map(|host| Step::Move { host }),
-        4 => recover.prop_map(|(copies, used, host, is_separate)| {
-            Step::Recover { copies, used, host, is_separate }
-        }),
+        4 => recover.prop_map(|(copies, used, host, tool)| Step::Recover { copies, used, host, tool }),
         1 => (0..HOSTS).prop_map(|host| Step::Bootstrap { host }),
     ];
     prop::collection::vec((any::<Index>(), step), 1..60)
@@ -80,7 +99,12 @@ struct State {
     revision: i64,
     /// The index of the last entry.
     index: u64,
-    is_snapshot: bool,
+    /// The first entry and the first request of each term.
+    terms: Vec<Value>,
+    term: u64,
+    form: Form,
+    timeline: u32,
+    was_rolled_back: bool,
     /// The truth: the numbers of all writes, and the clusters that have led here, oldest first.
     writes: BTreeSet<u64>,
     ancestry: Vec<Ancestor>,
@@ -90,7 +114,7 @@ struct State {
 struct Ancestor {
     /// Later clusters have higher IDs.
     cluster: u64,
-    is_separate: bool,
+    tool: Tool,
     /// The host of the copy that it was made from.
     source_host: Option<u8>,
     has_taken_over: bool,
@@ -111,11 +135,15 @@ impl State {
             compacted: 0,
             revision: 1,
             index: 2,
-            is_snapshot: false,
+            terms: Vec::new(),
+            term: 2,
+            form: Form::Directory,
+            timeline: id as u32,
+            was_rolled_back: false,
             writes: BTreeSet::new(),
             ancestry: vec![Ancestor {
                 cluster: id,
-                is_separate: false,
+                tool: Tool::Restore,
                 source_host: None,
                 has_taken_over: false,
             }],
@@ -130,6 +158,10 @@ impl State {
         self.revision += 1;
         self.index += 1;
         self.writes.insert(number);
+
+        if self.terms.last().is_none_or(|last| last["crc"].is_null()) {
+            self.terms.push(json!({"term": self.term, "index": self.index, "crc": number}));
+        }
 
         let value = number.to_string().into();
         let record = KeyValue { key, value, mod_revision: self.revision, ..KeyValue::default() };
@@ -153,6 +185,20 @@ impl State {
         self.compacted = self.revision;
     }
 
+    /// A member that starts on this copy begins a term, and its backup a timeline.
+    fn after_rollback(&self, timeline: u32) -> State {
+        let (term, index) = (self.term + 1, self.index + 1);
+        let terms =
+            [&self.terms[..], &[json!({"term": term, "index": index, "crc": null})]].concat();
+
+        State { terms, term, index, timeline, was_rolled_back: true, ..self.clone() }
+    }
+
+    fn terms(&self) -> Terms {
+        let record = json!({"after_term": 1, "until": self.index, "entries": self.terms});
+        serde_json::from_value(record).unwrap()
+    }
+
     fn data(&self) -> Data {
         let member = Member { id: self.member, peer_urls: urls(self.host), ..Member::default() };
 
@@ -162,7 +208,7 @@ impl State {
             has_leader: true,
             leader: self.member,
             is_used: true,
-            position: Some(Position::new(2, self.index)),
+            position: Some(Position::new(self.term, self.index)),
             revision: self.revision,
             members: vec![member],
             has_removed_members: self.has_moved,
@@ -173,32 +219,36 @@ impl State {
 
     fn contents(&self) -> Contents {
         let mut epoch = self.data().epoch();
-        if self.is_snapshot {
+        if self.form != Form::Directory {
             let record = self.lineage.to_snapshot_record(self.member);
             let lineage = Lineage::from_snapshot_record(&record, |id| id == self.member).unwrap();
             epoch = Epoch { members: epoch.members, revision: epoch.revision, ..lineage.epoch() };
         }
 
         let history = History::of_records(&self.records, self.compacted, self.revision);
-        Contents { committed_index: self.index, ..Contents::new(epoch, history) }
+        Contents {
+            committed_index: self.index,
+            terms: vec![self.terms()],
+            timeline: (self.form == Form::Timeline).then(|| ("backup".to_owned(), self.timeline)),
+            ..Contents::new(epoch, history)
+        }
     }
 
     /// Makes a cluster with the ID `id` from this copy, and lets it pass its check.
-    fn recover(&self, id: u64, host: u8, is_separate: bool, now: Duration) -> State {
+    fn recover(&self, id: u64, host: u8, tool: Tool, now: Duration) -> State {
         let first = first_revision(now, self.revision).revision;
-        let mut start = EpochStart::restored(self.contents().epoch, first, now, 0);
-        start.is_recovery = !is_separate;
+        let kind = if tool == Tool::Recover { EpochKind::Recovery } else { EpochKind::Restore };
+        let mut start = EpochStart::restored(kind, self.contents().epoch, first, now, 0);
+        start.source_terms = record_of_terms(&self.terms());
 
-        let mut new = State { member: id, host, has_moved: false, index: 2, ..self.clone() };
+        let State { records, writes, ancestry, was_rolled_back, .. } = self.clone();
+        let mut new =
+            State { records, writes, ancestry, was_rolled_back, ..State::bootstrap(id, host) };
+
         let source_host = Some(self.host);
-        new.ancestry.push(Ancestor {
-            cluster: id,
-            is_separate,
-            source_host,
-            has_taken_over: false,
-        });
+        new.ancestry.push(Ancestor { cluster: id, tool, source_host, has_taken_over: false });
 
-        if !is_separate {
+        if tool != Tool::Separate {
             start.take_over_at(&urls(host));
 
             let on_old_host = |ancestor: &Ancestor| ancestor.source_host == Some(host);
@@ -207,7 +257,6 @@ impl State {
         }
 
         new.lineage = Lineage { epoch_start: Some(start), ..Lineage::new(id) };
-        new.is_snapshot = false;
         new.revision = first;
         new.compact();
         new
@@ -221,14 +270,11 @@ impl State {
         (common > 0).then(|| &self.ancestry[common..])
     }
 
-    fn is_at_least_as_late_as(&self, other: &State) -> bool {
-        let Some(beyond) = self.ancestors_beyond(other) else { return other.records.is_empty() };
-        if self.lineage.cluster == other.lineage.cluster {
-            return self.revision >= other.revision;
-        }
+    /// A compaction may hide that a stranger has had writes, if none of its keys is left.
+    fn contains(&self, other: &State) -> bool {
+        let is_empty_stranger = self.ancestors_beyond(other).is_none() && other.records.is_empty();
 
-        let replaces = |ancestor: &Ancestor| !ancestor.is_separate || ancestor.has_taken_over;
-        self.lineage.cluster > other.lineage.cluster && beyond.iter().all(replaces)
+        is_empty_stranger || self.writes.is_superset(&other.writes)
     }
 }
 
@@ -240,13 +286,17 @@ fn check_choice<'a>(copies: &[&'a State]) -> Option<&'a State> {
     mark_diverged(&mut all);
 
     let chosen = recommend(&contents.iter().collect::<Vec<_>>()).ok().map(|at| copies[at]);
-    let is_latest = |copy: &&State| copies.iter().all(|other| copy.is_at_least_as_late_as(other));
+    let has_all = |copy: &&State| copies.iter().all(|other| copy.contains(other));
+    assert!(chosen.as_ref().is_none_or(has_all), "the chosen copy lacks a write");
 
-    // A compaction may hide that a stranger has had writes.
-    if copies.iter().all(|copy| copy.ancestors_beyond(copies[0]).is_some()) {
-        assert_eq!(chosen.is_some(), copies.iter().any(is_latest), "whether a copy is chosen");
+    // After a rollback, the counts are only bounds.
+    if copies.iter().any(|copy| copy.was_rolled_back) {
+        return chosen;
     }
-    assert!(chosen.as_ref().is_none_or(is_latest), "the chosen copy is not the latest");
+
+    if copies.iter().all(|copy| copy.ancestors_beyond(copies[0]).is_some()) {
+        assert_eq!(chosen.is_some(), copies.iter().any(has_all), "whether a copy is chosen");
+    }
 
     for (own, own_contents) in copies.iter().zip(&contents) {
         for (other, other_contents) in copies.iter().zip(&contents) {
@@ -281,7 +331,7 @@ fn check_meeting(own: &State, other: &State, is_registered: bool) {
     let has_served_the_data = other.ancestors_beyond(own).is_some_and(has_taken_over);
     let is_later = other.lineage.cluster > own.lineage.cluster;
 
-    let is_recovery = other.ancestry.len() > 1 && !other.ancestry.last().unwrap().is_separate;
+    let is_recovery = other.ancestry.last().unwrap().tool == Tool::Recover;
     let is_rival = !own.has_moved && is_recovery && other.ancestors_beyond(own).is_some();
     let is_made_from_own = own.ancestors_beyond(other).is_some_and(<[Ancestor]>::is_empty);
     let is_in_place = is_registered || (is_rival && is_made_from_own);
@@ -305,20 +355,26 @@ fn run(steps: &[(Index, Step)]) {
         match step {
             Step::Write { key, is_deletion } => cluster.write(id, *key, *is_deletion),
             Step::Compact => cluster.compact(),
-            Step::Copy { is_snapshot } => {
-                copies.push(State { is_snapshot: *is_snapshot, ..cluster.clone() });
+            Step::Copy(form) => copies.push(State { form: *form, ..cluster.clone() }),
+            Step::RollBack(copy) => {
+                let is_own = |copy: &&State| copy.member == cluster.member;
+                let own: Vec<&State> = copies.iter().filter(is_own).collect();
+
+                if !own.is_empty() {
+                    *cluster = copy.get(&own).after_rollback(number);
+                }
             }
             Step::Move { host } => {
                 *cluster = State { member: id, host: *host, has_moved: true, ..cluster.clone() };
             }
             Step::Recover { .. } if copies.is_empty() => {}
-            Step::Recover { copies: named, used, host, is_separate } => {
+            Step::Recover { copies: named, used, host, tool } => {
                 let named: Vec<&State> = named.iter().map(|index| index.get(&copies)).collect();
                 let recommended = check_choice(&named);
 
                 let used = used.map(|index| *index.get(&named)).or(recommended);
                 let now = START + STEP * number;
-                clusters.extend(used.map(|copy| copy.recover(id, *host, *is_separate, now)));
+                clusters.extend(used.map(|copy| copy.recover(id, *host, *tool, now)));
             }
             Step::Bootstrap { host } => clusters.push(State::bootstrap(id, *host)),
         }

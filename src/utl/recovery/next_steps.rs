@@ -41,7 +41,7 @@ pub(super) fn describe(plan: &RecoveryPlan, old_members: &[Member], copy: &Path)
 
     match identity.is_automatic {
         _ if others.is_empty() || plan.is_copy => start,
-        true => start + &rejoin_automatically(&others),
+        true => format!("{start}{MOVE_ASIDE}\n{AUTOMATIC_REJOIN}\n"),
         false => start + &add_by_hand(plan, &others),
     }
 }
@@ -69,18 +69,6 @@ fn start_rehearsal(plan: &RecoveryPlan, sockets: &Sockets) -> String {
 
 const MOVE_ASIDE: &str = "Then start the other members. If one still has its old data directory, \
      stop it and move that aside first, and keep it until you have checked the data.";
-
-fn rejoin_automatically(others: &[&Member]) -> String {
-    let mut text = format!("{MOVE_ASIDE}\n{AUTOMATIC_REJOIN}\n");
-
-    for standby in others.iter().filter(|member| member.describe().role == Role::Standby) {
-        text += &format!(
-            "Before you start the standby, add it again, or it becomes a voter:\n\n  {}\n",
-            member_add(standby)
-        );
-    }
-    text
-}
 
 fn add_by_hand(plan: &RecoveryPlan, others: &[&Member]) -> String {
     let mut text = format!(

@@ -8,7 +8,7 @@ use norn_command::exit::{CommandResult, bad_args};
 use norn_command::flags::CommandLine;
 use norn_command::temporary::{self, Temporary};
 use norn_files::entries;
-use norn_membership::{EpochStart, Lineage, first_revision};
+use norn_membership::{EpochKind, EpochStart, Lineage, first_revision};
 use norn_node::Member;
 use norn_proto::etcdserverpb::{AlarmMember, AlarmType};
 use prost::Message as _;
@@ -27,7 +27,7 @@ use crate::cli::arguments::{command_error, lock_timeout};
 use crate::data_dir::bootstrap::{self};
 use crate::files::ownership::Owner;
 use crate::files::{FileError, replace};
-use crate::snapshot::restore::{RestoreOptions, last_revision};
+use crate::snapshot::restore::{RestoreOptions, last_revision, record_of_terms};
 use norn_files::DataDirPaths;
 use norn_files::lock::DirectoryLock;
 
@@ -134,12 +134,21 @@ impl RecoveryPlan {
             source.members = copies.members().iter().map(Member::describe).collect();
         }
 
+        let was_rewind = unserved.is_some_and(|start| start.kind == EpochKind::Rewind);
+        let kind = match line.is_set("to") || was_rewind {
+            _ if is_copy => EpochKind::Restore,
+            true => EpochKind::Rewind,
+            false => EpochKind::Recovery,
+        };
+
+        let source_terms = match unserved {
+            Some(start) => start.source_terms.clone(),
+            None => copies.chosen.contents.terms.last().map(record_of_terms).unwrap_or_default(),
+        };
         let start = EpochStart {
-            is_recovery: !is_copy,
+            source_terms,
             given_up: copies.other_clusters(),
-            is_earlier_on_purpose: line.is_set("to")
-                || unserved.is_some_and(|start| start.is_earlier_on_purpose),
-            ..EpochStart::restored(source, revisions.first, now, revisions.highest_known)
+            ..EpochStart::restored(kind, source, revisions.first, now, revisions.highest_known)
         };
 
         assert_invariants(&start, &revisions, copies);

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use norn_command::table::render;
 use norn_go as go;
-use norn_membership::{Lineage, Position, first_revision, shell_path};
+use norn_membership::{EpochKind, Lineage, Position, first_revision, shell_path};
 use norn_node::LINEAGE_FILE;
 
 use super::candidate::{self, Candidate, DataLoss};
-use super::contents::{Contents, Precision, Surplus};
+use super::contents::{Precision, Surplus};
 use super::copies::Copies;
 use super::input::RecoveryInput;
 use super::location::Location;
@@ -85,38 +85,33 @@ pub(super) fn plan(plan: &RecoveryPlan, copies: &Copies) -> String {
     text
 }
 
-/// What each of two copies that cannot be ordered has, and the other lacks.
+/// Where each of two copies comes from, and what only it has.
 pub(super) fn differences(one: &RecoveryInput, other: &RecoveryInput) -> String {
     let mut text = String::new();
 
     for (own, other) in [(one, other), (other, one)] {
+        let urls = own.candidate.members.iter().flat_map(|member| &member.peer_urls);
+        let hosts: Vec<&str> = urls.map(|url| go::urls::address(url)).collect();
+        let time = own.modified.map_or("an unknown time".to_owned(), go::timestamp);
+        add_line!(text, "\n{}\n  ran at {}, until {time}", own.label(), hosts.join(", "));
+
         let surplus = own.contents.surplus_over(&other.contents);
         if surplus.writes > 0 {
-            add_line!(text, "{} lacks {}.", other.label(), describe_writes(surplus, own, other));
+            add_line!(text, "  alone has {}", describe_writes(surplus, own, other));
         }
         if surplus.in_gaps > 0 {
             let writes = count(surplus.in_gaps);
-            add_line!(text, "Damage has removed up to {writes} from {}.", other.label());
+            add_line!(text, "  has up to {writes} that damage has removed from the other");
         }
     }
     text
-}
-
-pub(super) fn why_unordered(one: &Contents, other: &Contents) -> &'static str {
-    match one.epoch.last_served().fork(other.epoch.last_served()).map(|fork| fork.order()) {
-        None if one.is_related_to(other) => "no record connects their clusters",
-        None => "they belong to different clusters, and have no write in common",
-        Some(None) => "their clusters have parted, and one was forced at an unknown time",
-        Some(Some(Ordering::Equal)) => "each has writes that the other lacks",
-        Some(Some(_)) => "the later cluster was made beside the other, and may be for staging",
-    }
 }
 
 /// Names the chosen copy, and what the other ones lack.
 fn describe_choice(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
     let chosen = &copies.chosen;
 
-    match copies.others().any(|other| is_given_up(other, chosen)) {
+    match copies.others().any(|other| has_surplus(other, chosen)) {
         true => add_line!(text, "The copy that is used is {}.", chosen.label()),
         false => add_line!(text, "{} is the most recent copy.", chosen.candidate.path.display()),
     }
@@ -137,16 +132,13 @@ fn describe_choice(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
         }
     }
 
-    let is_later = |other: &&RecoveryInput| has_later_epoch(other, chosen);
-    let later = copies.named.iter().find(is_later).filter(|_| !plan.start.is_earlier_on_purpose);
-    if let Some(later) = later {
-        add_line!(
-            text,
-            "Warning: an earlier recovery has replaced this copy's cluster with that of {}. Unless \
-             that recovery was a mistake, pass {}.",
-            later.label(),
-            later.selecting_flags()
-        );
+    let timelines = copies.found.iter().filter(|found| found.backup().is_some());
+    let others = copies.named.iter().chain(timelines);
+    let mut doubts = others.filter_map(|other| Some((other, doubt_beside(chosen, other)?)));
+
+    if let Some((other, doubt)) = doubts.next().filter(|_| plan.start.kind != EpochKind::Rewind) {
+        let (label, flags) = (other.label(), other.selecting_flags());
+        add_line!(text, "Warning: its cluster {doubt} {label}. To keep that, pass {flags}.");
     }
 
     if let Some(label) = &plan.users.taken_from {
@@ -159,19 +151,28 @@ fn describe_choice(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
     }
 }
 
+/// Why the cluster of `chosen` may not be the one that the operator means.
+fn doubt_beside(chosen: &RecoveryInput, other: &RecoveryInput) -> Option<&'static str> {
+    let (own, theirs) = (chosen.contents.epoch.last_served(), other.contents.epoch.last_served());
+    let fork = own.fork(theirs)?;
+
+    let is_ancestor = fork.own.departure().is_none();
+    let has_lost_url = own
+        .members
+        .iter()
+        .any(|member| theirs.members.iter().any(|successor| successor.is_at(&member.peer_urls)));
+
+    match fork.order()? {
+        Ordering::Less if is_ancestor && has_lost_url && theirs.is_replacement() => {
+            Some("was replaced by that of")
+        }
+        Ordering::Greater if !own.is_replacement() => Some("may be for staging, unlike that of"),
+        _ => None,
+    }
+}
+
 fn has_surplus(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
     !other.contents.surplus_over(&chosen.contents).is_empty()
-}
-
-/// Whether `other` has further writes, and is not from an earlier epoch.
-fn is_given_up(other: &RecoveryInput, chosen: &RecoveryInput) -> bool {
-    has_surplus(other, chosen) && !has_later_epoch(chosen, other)
-}
-
-/// Whether the cluster of `one` has taken the place of that of `other`.
-fn has_later_epoch(one: &RecoveryInput, other: &RecoveryInput) -> bool {
-    let fork = one.contents.epoch.last_served().fork(other.contents.epoch.last_served());
-    fork.is_some_and(|fork| fork.intended_order() == Some(Ordering::Greater))
 }
 
 /// Names the writes that the new cluster lacks, whether or not a copy has them.
@@ -179,18 +180,21 @@ fn describe_loss(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
     let chosen = &copies.chosen;
     describe_unseen_loss(text, copies);
 
-    for other in &copies.named {
-        compare(text, "GIVEN UP:", chosen, other, &format!("pass {}", other.selecting_flags()));
-    }
-    for other in copies.found.iter().filter(|other| has_surplus(other, chosen)) {
-        let how_to_choose = match other.backup() {
-            Some(_) => format!("pass {}", other.selecting_flags()),
-            None => format!("add it to the arguments, and pass {}", other.selecting_flags()),
-        };
-        let is_earlier = has_later_epoch(chosen, other);
-        let verdict = if is_earlier { "An earlier recovery has left out" } else { "GIVEN UP:" };
+    // Several copies often have the same writes, which are stated with the one that has most.
+    let named = copies.named.iter().map(|other| (other, true));
+    let found = copies.found.iter().filter(|other| has_surplus(other, chosen));
+    let mut others: Vec<_> =
+        named.chain(found.map(|other| (other, other.backup().is_some()))).collect();
+    others.sort_by_cached_key(|(other, _)| -other.contents.surplus_over(&chosen.contents).writes);
 
-        compare(text, verdict, chosen, other, &how_to_choose);
+    for (at, (other, is_named)) in others.iter().enumerate() {
+        let is_stated = others[..at].iter().any(|(stated, _)| !has_surplus(other, stated));
+        if is_stated && has_surplus(other, chosen) {
+            continue;
+        }
+
+        let first = if *is_named { "" } else { "add it to the arguments, and " };
+        compare(text, chosen, other, &format!("{first}pass {}", other.selecting_flags()));
     }
 
     for GivenUp { label, changes } in &plan.users.given_up {
@@ -205,7 +209,11 @@ fn describe_loss(text: &mut String, plan: &RecoveryPlan, copies: &Copies) {
     if let Some(backup) = chosen.backup() {
         backup.notes.iter().for_each(|note| add_line!(text, "{note}"));
     }
-    if let Some(successor) = &chosen.candidate.lineage.successor {
+    let has_copy =
+        |cluster| copies.others().any(|other| other.contents.epoch.cluster == Some(cluster));
+    if let Some(successor) = &chosen.candidate.lineage.successor
+        && !has_copy(successor.cluster)
+    {
         add_line!(
             text,
             "Cluster {:x} has taken the place of this copy's. Its writes are given up, and its \
@@ -244,7 +252,7 @@ fn describe_unseen_loss(text: &mut String, copies: &Copies) {
 
     let condition = "if what is named here is as its member left it";
     match unseen_loss(copies) {
-        DataLoss::Nothing if copies.others().any(|other| is_given_up(other, chosen)) => {}
+        DataLoss::Nothing if copies.others().any(|other| has_surplus(other, chosen)) => {}
         DataLoss::Nothing if chosen.contents.epoch.start.is_some() => {
             add_line!(text, "No write of its own cluster is lost, {condition}.");
         }
@@ -296,20 +304,14 @@ fn describe_writes(surplus: Surplus, own: &RecoveryInput, other: &RecoveryInput)
     text
 }
 
-/// Says what `other` has that the chosen copy lacks. `verdict` begins the line about its writes.
-fn compare(
-    text: &mut String,
-    verdict: &str,
-    chosen: &RecoveryInput,
-    other: &RecoveryInput,
-    how_to_choose: &str,
-) {
+/// Says what `other` has that the chosen copy lacks.
+fn compare(text: &mut String, chosen: &RecoveryInput, other: &RecoveryInput, how_to_choose: &str) {
     let path = other.label();
     let surplus = other.contents.surplus_over(&chosen.contents);
 
     if surplus.writes > 0 {
         let writes = describe_writes(surplus, other, chosen);
-        add_line!(text, "{verdict} {writes}. To keep that copy instead, {how_to_choose}.");
+        add_line!(text, "GIVEN UP: {writes}. To keep that copy instead, {how_to_choose}.");
 
         if let Some(salvaged) = other.salvaged() {
             add_line!(text, "{path} has later revisions, but is damaged.\n{}", salvaged.report);

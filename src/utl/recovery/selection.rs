@@ -1,4 +1,4 @@
-//! The choice of a copy: the latest epoch, and within it the latest copy.
+//! The choice of a copy: the one that has the writes of all others.
 
 use std::cmp::Ordering;
 
@@ -8,7 +8,7 @@ use super::contents::Contents;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unordered(pub(super) usize, pub(super) usize);
 
-/// Returns the index of the copy that is at least as late as all others. There must be a copy.
+/// Returns the index of the copy that contains all others. There must be a copy.
 pub(super) fn recommend(copies: &[&Contents]) -> Result<usize, Unordered> {
     // A consistent state from an earlier time is safer than one with holes.
     let has_intact_member = |copy: &Contents| {
@@ -34,20 +34,8 @@ pub(super) fn recommend(copies: &[&Contents]) -> Result<usize, Unordered> {
     }
 }
 
-/// `None` if neither copy is known to be the later one.
-fn compare(one: &Contents, other: &Contents) -> Option<Ordering> {
-    let Some(fork) = one.epoch.last_served().fork(other.epoch.last_served()) else {
-        return compare_writes(one, other);
-    };
-
-    match fork.intended_order()? {
-        Ordering::Equal => compare_writes(one, other),
-        order => Some(order),
-    }
-}
-
 /// `None` if each has writes that the other lacks.
-fn compare_writes(one: &Contents, other: &Contents) -> Option<Ordering> {
+fn compare(one: &Contents, other: &Contents) -> Option<Ordering> {
     // Users and leases change without a revision. A member has the exact leases.
     let rank = |copy: &Contents| {
         let began = copy.epoch.start.as_ref().and_then(|start| start.time);
@@ -104,8 +92,9 @@ pub(super) fn mark_diverged(copies: &mut [&mut Contents]) {
 #[cfg(test)]
 mod tests {
     use std::ops::RangeInclusive;
+    use std::time::Duration;
 
-    use norn_membership::{Epoch, EpochStart, Member, Position};
+    use norn_membership::{Epoch, EpochKind, EpochStart, Member, Position};
 
     use super::super::contents::Precision;
     use super::super::history::History;
@@ -146,13 +135,8 @@ mod tests {
     /// A member of `cluster`, which was recovered from revision `from` of cluster 1 at `first`, and
     /// has then taken `count` writes. A compaction has left only the last of the old ones.
     fn recovered(cluster: u64, from: i64, first: i64, count: i64) -> Contents {
-        let start = EpochStart {
-            source: member(1, 2, &[writes(2..=from, 0)], 0).epoch,
-            first_revision: Some(first),
-            time: Some(first),
-            is_recovery: true,
-            ..EpochStart::default()
-        };
+        let source = member(1, 2, &[writes(2..=from, 0)], 0).epoch;
+        let start = EpochStart::restored(EpochKind::Recovery, source, first, Duration::ZERO, first);
 
         let records = [writes(from..=from, 0), writes(first + 1..=first + count, 0)];
         let mut copy = member(cluster, 2, &records, first);
@@ -308,20 +292,15 @@ mod tests {
         let old = member(1, 2, &[writes(2..=84, 0)], 0);
 
         assert_comparison(&old, &recovered(2, 84, RECOVERED_AT, 3), (0, 3, SECOND));
-        assert_comparison(&old, &recovered(2, 10, RECOVERED_AT, 3), (74, 3, SECOND));
-        assert_comparison(&old, &recovered(2, 10, RECOVERED_AT, 0), (74, 0, SECOND));
-
-        // A recovery that has never served is only a copy of its source.
-        let mut unserved = recovered(2, 10, RECOVERED_AT, 0);
-        unserved.epoch.position = Some(Position::new(1, 1));
-        assert_comparison(&old, &unserved, (74, 0, FIRST));
+        assert_comparison(&old, &recovered(2, 10, RECOVERED_AT, 3), (74, 3, None));
+        assert_comparison(&old, &recovered(2, 10, RECOVERED_AT, 0), (74, 0, FIRST));
     }
 
     #[test]
     fn compacted_writes_of_the_old_cluster_count_against_a_recovery() {
         let old = member(1, 2, &[writes(2..=2, 0), writes(110..=115, 0)], 110);
 
-        assert_comparison(&old, &recovered(2, 10, RECOVERED_AT, 24), (105, 24, SECOND));
+        assert_comparison(&old, &recovered(2, 10, RECOVERED_AT, 24), (105, 24, None));
     }
 
     #[test]
@@ -342,23 +321,13 @@ mod tests {
         let second = recovered(3, 20, 2 * RECOVERED_AT, 1);
 
         assert_eq!(first.surplus_over(&second).after, 10);
-        assert_comparison(&first, &second, (5, 11, SECOND));
-    }
-
-    #[test]
-    fn old_backup_on_a_retired_host_is_not_taken_for_the_latest_epoch() {
-        let production = recovered(2, 20, RECOVERED_AT, 5);
-        let mut restored = recovered(3, 10, 2 * RECOVERED_AT, 0);
-
-        let start = restored.epoch.start.as_mut().unwrap();
-        (start.is_recovery, start.takes_over) = (false, true);
-        assert_comparison(&production, &restored, (15, 0, None));
+        assert_comparison(&first, &second, (5, 11, None));
     }
 
     #[test]
     fn restore_with_the_old_ids_is_another_cluster() {
         let old = snapshot(1, &[writes(2..=23, 0)], 0);
-        assert_comparison(&recovered(1, 4, 1004, 1), &old, (1, 19, FIRST));
+        assert_comparison(&recovered(1, 4, 1004, 1), &old, (1, 19, None));
     }
 
     #[test]

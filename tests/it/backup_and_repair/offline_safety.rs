@@ -282,13 +282,14 @@ async fn recover_prefers_a_restore_and_names_the_writes_that_it_lacks() {
     server.wait_ready();
     fill(&server.client(), 1).await;
     server.terminate();
-    assert!(recover(&dir).stdout.contains("GIVEN UP: 20 writes after revision 4 in"));
+    assert!(recover(&dir).stdout.contains("alone has 20 writes after revision 4 in"));
 
     let unattended = nornutl(&["recover", path_str(&dir), path_str(&later), "--yes"]);
     assert!(!unattended.status.success() && unattended.stderr.contains("--use"), "{unattended:?}");
 
     fs::remove_dir_all(dir.join("member/wal")).unwrap();
-    assert!(recover(&dir).stdout.contains("The copy is damaged, and is salvaged"));
+    let chosen = nornutl(&["recover", path_str(&dir), path_str(&later), "--use", path_str(&dir)]);
+    assert!(chosen.stdout.contains("The copy is damaged, and is salvaged"), "{chosen:?}");
 }
 
 #[tokio::test]

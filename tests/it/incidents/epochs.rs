@@ -63,7 +63,7 @@ fn backup_on_a_retired_host_neither_stops_nor_alarms_the_cluster() {
 }
 
 #[test]
-fn copy_for_staging_is_separate_and_never_the_latest() {
+fn copy_for_staging_is_separate_and_named_as_such() {
     let mut site = single_member();
     site.shell.sh("nornctl snapshot save nightly.db");
 
@@ -80,8 +80,8 @@ fn copy_for_staging_is_separate_and_never_the_latest() {
     site.hosts[staging].start();
     site.run_at(staging, "nornctl put test data && nornctl snapshot save staging.db").ok();
 
-    let refused = site.run("nornutl recover nightly.db staging.db --data-dir new --yes");
-    assert!(refused.stderr.contains("may be for staging"), "{refused:#?}");
+    let plan = site.run("nornutl recover nightly.db staging.db --data-dir new");
+    assert!(plan.stdout.contains("may be for staging"), "{plan:#?}");
 }
 
 #[test]
@@ -131,9 +131,12 @@ fn history_survives_the_way_back_to_etcd() {
     server.terminate();
 
     for copy in ["etcd.db", &dir] {
-        let plan = site.run(&format!("nornutl recover bad.db {copy} --data-dir new")).stdout;
-        assert!(plan.contains(&format!("{copy} is the most recent copy")), "{plan}");
+        let recover = format!("nornutl recover bad.db {copy} --data-dir new --use");
+        let plan = site.run(&format!("{recover} {copy}")).stdout;
         assert!(plan.contains("GIVEN UP: 1 write after revision 2 in bad.db"), "{plan}");
+
+        let plan = site.run(&format!("{recover} bad.db")).stdout;
+        assert!(plan.contains(&format!("was replaced by that of {copy}")), "{plan}");
     }
 }
 

@@ -194,7 +194,13 @@ fn earlier_timeline_of_a_backup_is_compared() {
 
     assert!(site.shell.sh(commands(&status)[0]).contains("late"));
 
-    let output = site.recover(0, "/var/lib/norn/data backup");
+    let report = site.run("nornctl diagnose --backup backup").stdout;
+    assert!(report.contains("has left out revisions that the backup has"), "{report}");
+
+    let refused = site.run("nornutl recover backup --data-dir new --name n1");
+    assert!(refused.stderr.contains("or --use backup --timeline 1"), "{refused:#?}");
+
+    let output = site.recover(0, "/var/lib/norn/data backup --use /var/lib/norn/data");
     assert!(output.contains("in timeline 1 of backup, such as to \"late\""), "{output}");
     assert!(output.contains("pass --use backup --timeline 1"), "{output}");
 }
@@ -214,12 +220,11 @@ fn copy_that_a_recovery_has_replaced_is_not_chosen_without_a_warning() {
     let data_dir = site.hosts[0].data_dir().display().to_string();
     let both = format!("{data_dir} {data_dir}/member.before-recovery-1");
 
-    let plan = site.run(&format!("nornutl recover {both}")).stdout;
-    assert!(plan.contains(&format!("{data_dir} is the most recent copy")), "{plan}");
-    assert!(plan.contains("GIVEN UP: 2 writes after"), "{plan}");
+    let refused = site.run(&format!("nornutl recover {both}"));
+    assert!(refused.stdout.contains("alone has 2 writes after"), "{refused:#?}");
 
     let output = site.recover(0, &format!("{both} --use {data_dir}/member.before-recovery-1"));
-    assert!(output.contains("Unless that recovery was a mistake, pass --use"), "{output}");
+    assert!(output.contains("its cluster was replaced by that of"), "{output}");
 }
 
 /// No record contradicts another, because the first side has overwritten and compacted the key.
@@ -247,7 +252,7 @@ fn rollback_is_found_by_a_later_term_with_fewer_revisions() {
     site.hosts[0].stop();
 
     let refused = site.run(&format!("nornutl recover before.db {} --yes", data_dir.display()));
-    assert!(refused.stderr.contains("each has writes that the other lacks"), "{refused:#?}");
+    assert!(refused.stderr.contains("no copy has all the writes"), "{refused:#?}");
 }
 
 #[test]
