@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::archive::{Archive, Snapshot};
 use crate::error::{Error, ObjectError};
-use crate::format::{AuthVersion, Defect, Digest, Header, Name, Predecessor, SnapshotId};
+use crate::format::{
+    AuthVersion, Defect, Digest, Header, Name, Predecessor, RecordedHash, SnapshotId,
+};
 use crate::log::{Extent, Log, LogReader};
 use crate::point::{Point, RestorableRange, Timestamp};
 
@@ -249,6 +251,19 @@ impl Catalog {
         };
         let real = self.timelines.iter().filter(|(_, timeline)| is_real(timeline));
         real.map(|(number, _)| *number).filter(|number| !replaced.contains(number)).collect()
+    }
+
+    /// The last hash that a timeline's cluster has computed.
+    pub fn last_hash(&self, timeline: u32) -> Option<RecordedHash> {
+        self.timelines.get(&timeline)?.newest_header.as_ref()?.hash
+    }
+
+    /// The timeline that has replaced this one, if it descends from it and is the only current one.
+    pub(crate) fn heir_of(&self, timeline: u32) -> Option<u32> {
+        let [current] = self.current_timelines()[..] else { return None };
+        let is_link = |entry: &Predecessor| entry.timeline == timeline && entry.is_proven;
+
+        self.predecessors(current).iter().any(is_link).then_some(current)
     }
 
     /// The highest revision on any timeline, restorable or not.

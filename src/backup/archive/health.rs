@@ -60,6 +60,16 @@ fn find_left_out(catalog: &Catalog, snapshot: &Snapshot) -> Vec<LeftOut> {
     left_out.collect()
 }
 
+impl Catalog {
+    /// The writes in other timelines that the recovery of a timeline's cluster has left out.
+    pub fn left_out(&self, timeline: u32) -> Vec<LeftOut> {
+        let newest =
+            self.timelines.get(&timeline).and_then(|own| own.chains.last()?.snapshots.last());
+
+        newest.map(|snapshot| find_left_out(self, snapshot)).unwrap_or_default()
+    }
+}
+
 impl Archive {
     /// Reads and checks everything that a restore of the latest revision reads, and stores nothing.
     ///

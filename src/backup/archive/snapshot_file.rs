@@ -129,15 +129,15 @@ impl Database<'_> {
         Ok(self.reader.value(&bucket, key)?.unwrap_or_default())
     }
 
-    /// The epoch from which the cluster `cluster_id` was recovered, if the snapshot records one.
-    pub(crate) fn source(&self, cluster_id: u64) -> Result<Option<Epoch>, Error> {
+    /// The epoch of the cluster `cluster_id`, as far as the snapshot records it.
+    pub(crate) fn epoch(&self, cluster_id: u64) -> Result<Epoch, Error> {
         let record = self.value(HISTORY_BUCKET.as_bytes(), HISTORY_KEY)?;
 
         // The cluster ID shows better than a member's whether the record applies.
         let lineage = Lineage::from_snapshot_record(&record, |_| true);
         let lineage = lineage.filter(|lineage| lineage.cluster == cluster_id);
 
-        Ok(lineage.and_then(|lineage| lineage.epoch_start).map(|start| start.source))
+        Ok(lineage.unwrap_or_default().epoch())
     }
 
     /// The revision of the last compaction, finished or not. 0: none.

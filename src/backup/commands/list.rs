@@ -30,8 +30,22 @@ fn to_json(catalog: &Catalog) -> Value {
     let current = catalog.current_timelines();
     let is_damaged = !catalog.problems().is_empty();
     let describe = |range: &RestorableRange| {
+        let left_out = catalog.left_out(range.timeline).into_iter();
+        let left_out: i64 =
+            left_out.map(|left| left.revisions.end() - left.revisions.start() + 1).sum();
+        let hash = catalog.last_hash(range.timeline).map(|last| {
+            json!({
+                "revision": last.revision,
+                "compact_revision": last.compact_revision,
+                "hash": last.hash,
+            })
+        });
+
         json!({
             "timeline": range.timeline,
+            "cluster_id": range.cluster_id,
+            "hash": hash,
+            "left_out": left_out,
             "revision": range.last.revision,
             "is_current": current.contains(&range.timeline),
             "is_backup_damaged": is_damaged,

@@ -35,8 +35,8 @@ pub(crate) async fn run(args: &Arguments) -> CommandResult {
     let wanted = history.keys_in(&keys.filter).map_err(failure)?;
     let plan = UndoPlan::for_keys(&cluster, &keys.filter, wanted, resume, expired_leases).await;
     let plan = plan.map_err(failure)?;
-    let is_same = plan.cluster_id == history.cluster_id()
-        && history.is_of(&archive, &cluster, &keys.filter).await.map_err(failure)?;
+    let is_same = history.has_led_to(&archive, &cluster, plan.cluster_id, &keys.filter).await;
+    let is_same = is_same.map_err(failure)?;
     host.end_progress();
 
     let is_dry_run = args.line.bool("dry-run");

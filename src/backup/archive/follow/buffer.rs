@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::clock::{Reading, STEP_MS_MAX};
 use crate::format::{
-    AuthState, AuthVersion, ClockPeriod, Header, Lease, Mark, RecordedHash, Segment,
+    AuthState, AuthVersion, ClockPeriod, Header, Lease, Mark, Predecessor, RecordedHash, Segment,
 };
 use crate::point::Timestamp;
 use crate::revisions::{Attachment, LOOKUPS_MAX, Transaction};
@@ -307,6 +307,11 @@ impl Buffer {
     /// Makes the writer add a segment, even without changes.
     pub(crate) fn force_segment(&mut self) {
         self.is_header_new = true;
+    }
+
+    pub(crate) fn set_predecessors(&mut self, predecessors: Vec<Predecessor>) {
+        self.is_header_new |= self.header.predecessors != predecessors;
+        self.header.predecessors = predecessors;
     }
 
     pub(crate) fn set_hash(&mut self, hash: RecordedHash) {

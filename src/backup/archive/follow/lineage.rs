@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use norn_membership::Epoch;
+
 use super::context::Context;
 use crate::archive::Snapshot;
 use crate::catalog::{Catalog, Head, Timeline};
@@ -98,9 +100,16 @@ fn is_small(snapshot: &Snapshot, head: &Head) -> bool {
 pub(super) async fn find_origin(
     cx: &Context,
     catalog: &Catalog,
+    cluster_id: u64,
 ) -> Result<Option<(u32, bool)>, Error> {
     let offset = cx.source().revision_offset().await?;
     if offset <= NEW_CLUSTER_OFFSET {
+        return Ok(None);
+    }
+
+    // A recovery cannot be repeated with the same result. So a cluster that cannot continue the
+    // timeline of its own recovery was rolled back, and must not replace that timeline.
+    if catalog.timelines.values().any(|timeline| is_of_recovery(timeline, cluster_id, offset)) {
         return Ok(None);
     }
 
@@ -117,6 +126,15 @@ pub(super) async fn find_origin(
         }
     }
     Ok(None)
+}
+
+fn is_of_recovery(timeline: &Timeline, cluster_id: u64, offset: i64) -> bool {
+    let is_own =
+        |head: &Head| head.header.cluster_id == cluster_id && head.header.revision_offset >= offset;
+    let mut snapshots = timeline.chains.iter().flat_map(|chain| &chain.snapshots);
+
+    timeline.head.as_ref().is_some_and(is_own)
+        && snapshots.any(|snapshot| snapshot.manifest.is_recovered)
 }
 
 /// Whether the cluster has writes up to `revision`, and all of them are those of a timeline.
@@ -160,6 +178,25 @@ pub(super) fn predecessors(catalog: &Catalog, relative: Option<(u32, bool)>) -> 
     for (member, is_proven) in family.clone() {
         for link in catalog.predecessors(member) {
             family.entry(link.timeline).or_insert(is_proven && link.is_proven);
+        }
+    }
+    entries(catalog, family)
+}
+
+/// The predecessors of the timeline of `head`, with the timelines of the clusters from which
+/// `epoch` was recovered, and of those that its operator has given up.
+pub(super) fn after_recovery(catalog: &Catalog, head: &Head, epoch: &Epoch) -> Vec<Predecessor> {
+    let known = head.header.predecessors.iter().map(|entry| (entry.timeline, entry.is_proven));
+    let mut family: BTreeMap<u32, bool> = known.collect();
+    family.retain(|number, _| catalog.timelines.contains_key(number));
+
+    for range in catalog.ranges().into_iter().filter(|range| range.timeline < head.timeline) {
+        let cluster = range.cluster_id;
+
+        if epoch.recovered_sources().any(|source| source.cluster == Some(cluster)) {
+            family.insert(range.timeline, true);
+        } else if epoch.has_given_up(cluster) {
+            family.entry(range.timeline).or_insert(false);
         }
     }
     entries(catalog, family)

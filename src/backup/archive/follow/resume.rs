@@ -144,7 +144,7 @@ async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
     }
     let before_gap = relative.and(unproven).and_then(|timeline| timeline.head.as_ref());
     if relative.is_none() {
-        relative = lineage::find_origin(cx, catalog).await?;
+        relative = lineage::find_origin(cx, catalog, position.cluster_id).await?;
     }
     let start = new_timeline(cx, catalog, relative, position).await?;
     if let Some(head) = before_gap {

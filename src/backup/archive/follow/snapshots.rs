@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, stream};
+use norn_membership::Epoch;
 use prost::Message as _;
 
 use super::context::{BACKOFF_MAX, Context, Session};
+use super::lineage;
 use crate::archive::Snapshot;
 use crate::catalog::{Catalog, Head, Timeline};
 use crate::error::{Error, ObjectError};
@@ -189,8 +191,12 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
 
     // A forced cluster keeps its ID, and may go on in the same timeline.
     let cluster_id = anchor.header.cluster_id;
-    let source = database.source(cluster_id)?.filter(|source| source.cluster != Some(cluster_id));
-    let source = source.unwrap_or_default();
+    let epoch = database.epoch(cluster_id)?;
+    let source = epoch.history().nth(1).filter(|source| source.cluster != Some(cluster_id));
+    let is_recovered = source.is_some() && epoch.recovered_sources().next() == source;
+    let source = source.cloned().unwrap_or_default();
+
+    replace_timelines(cx, session, &epoch).await?;
 
     // Read the hash now. After a long upload, its revision may be compacted.
     let hash = read_hash(cx, revision).await;
@@ -214,6 +220,7 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
         peer_urls,
         source_cluster_id: source.cluster.unwrap_or(0),
         source_revision: source.revision,
+        is_recovered,
     };
 
     wait_for_log(session, deliveries, revision).await;
@@ -239,6 +246,31 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     let revision_text = revision.to_string();
     let size = norn_go::format_size(spool.len());
     host.log(Level::Info, "saved a snapshot", &[("revision", &revision_text), ("size", &size)]);
+    Ok(())
+}
+
+/// Ends the timelines of the clusters that a recovery has replaced. Only a snapshot names those, so
+/// this precedes the first manifest.
+async fn replace_timelines(
+    cx: &Context,
+    session: &Shared<Session>,
+    epoch: &Epoch,
+) -> Result<(), Error> {
+    if cx.schedule.borrow().snapshot.is_some() || epoch.recovered_sources().next().is_none() {
+        return Ok(());
+    }
+
+    let catalog = Catalog::load(&cx.archive).await?;
+    let head = durable(session);
+    if catalog.timelines.get(&head.timeline).is_none_or(|own| !own.manifests.is_empty()) {
+        return Ok(());
+    }
+
+    let predecessors = lineage::after_recovery(&catalog, &head, epoch);
+    session.update(|session| session.buffer.set_predecessors(predecessors.clone()));
+
+    let has_them = |head: &Head| head.header.predecessors == predecessors;
+    session.wait(|session| session.durable.as_ref().is_some_and(has_them)).await;
     Ok(())
 }
 

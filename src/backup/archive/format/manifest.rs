@@ -58,6 +58,9 @@ pub struct Manifest {
     /// The last revision of that cluster that the recovery has kept.
     #[prost(int64, tag = "16")]
     pub(crate) source_revision: i64,
+    /// Whether `nornutl recover` has made this cluster from that one, as opposed to a restore.
+    #[prost(bool, tag = "17")]
+    pub(crate) is_recovered: bool,
 }
 
 impl Manifest {

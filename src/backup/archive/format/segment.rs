@@ -173,11 +173,14 @@ pub(crate) struct Lease {
 
 /// A response to HashKV. The hash depends on both revisions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
-pub(crate) struct RecordedHash {
+pub struct RecordedHash {
+    /// The last revision that it covers.
     #[prost(int64, tag = "1")]
     pub revision: i64,
+    /// The revision at which the cluster was compacted.
     #[prost(sint64, tag = "2")]
     pub compact_revision: i64,
+    /// The result.
     #[prost(fixed32, tag = "3")]
     pub hash: u32,
 }

@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::filter::KeyFilter;
 use crate::format::{Header, RecordedHash};
 use crate::history::History;
+use crate::point::{Selection, Target};
 use crate::ports::{Cluster, ClusterError};
 use crate::revisions::{RevisionReader, StallTimeout};
 use crate::source::{NEW_CLUSTER_OFFSET, Source};
@@ -102,6 +103,31 @@ async fn has_hash(
 }
 
 impl History {
+    /// Like [`History::is_of`], but the cluster with the ID `cluster_id` may also have been
+    /// recovered since.
+    ///
+    /// # Errors
+    /// The cluster or the store failed.
+    pub async fn has_led_to(
+        &self,
+        archive: &Archive,
+        cluster: &dyn Cluster,
+        cluster_id: u64,
+        readable: &KeyFilter,
+    ) -> Result<bool, Error> {
+        if cluster_id == self.cluster_id() {
+            return self.is_of(archive, cluster, readable).await;
+        }
+
+        let heir = Catalog::load(archive).await?.heir_of(self.timeline());
+        if heir.is_none() {
+            return Ok(false);
+        }
+
+        let latest = History::load_keys(archive, Selection::new(Target::Latest, heir)).await?;
+        Ok(cluster_id == latest.cluster_id() && latest.is_of(archive, cluster, readable).await?)
+    }
+
     /// Whether the content of `cluster` proves that this history is its own. If the user may not
     /// read all keys, those that `readable` selects decide.
     ///
