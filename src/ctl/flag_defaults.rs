@@ -316,7 +316,11 @@ pub static COMMANDS: &[CommandSpec] = &[
         "diagnose",
         "",
         "Checks all members of the cluster, and names a remedy for each problem",
-        &[flag("html", Text, "", "also write the report to this file, as a page with charts")],
+        &[
+            flag("backup", Text, "", "location of the continuous backup, to look for lost writes"),
+            flag("encryption-key-file", Text, "", "file with the key of the continuous backup"),
+            flag("html", Text, "", "also write the report to this file, as a page with charts"),
+        ],
     ),
     leaf_command(
         "du",

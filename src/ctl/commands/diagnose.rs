@@ -3,6 +3,7 @@
 //! `collect` does all network I/O, and returns an `observed::Cluster`. The `checks` are pure
 //! functions from that to a `report::Report`, which `text`, `json` and `html` render.
 
+mod backup;
 mod checks;
 mod collect;
 #[cfg(test)]
@@ -47,7 +48,13 @@ pub(super) async fn diagnose(context: &Context) -> CommandResult {
         return bad_args("--command-timeout must be positive, because a member may never respond");
     }
 
-    let cluster = collect::cluster(&context.config).await?;
+    let backup = match context.line.text("backup") {
+        "" if context.line.is_set("backup") => return bad_args("--backup needs a location"),
+        "" => None,
+        target => Some(backup::list(target, context.line.text("encryption-key-file")).await),
+    };
+
+    let cluster = collect::cluster(&context.config, backup).await?;
     let report = checks::run(&cluster);
 
     // The page comes first, because a closed pipe ends the process.
@@ -69,7 +76,7 @@ pub(super) async fn diagnose(context: &Context) -> CommandResult {
 fn exit_status(cluster: &Cluster, report: &Report) -> CommandResult {
     let unexamined = |message| Err(CommandError::new(exit::BAD_CONNECTION, message));
     if !cluster.members.iter().any(|member| member.responds()) {
-        return unexamined("no endpoint responds: check --endpoints and the TLS flags".to_owned());
+        return unexamined("no endpoint responds".to_owned());
     }
     match (report.severity(), &cluster.listing) {
         (Some(Severity::Critical), _) => Err(CommandError::new(EXIT_CRITICAL, "")),

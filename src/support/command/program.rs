@@ -1,6 +1,6 @@
 //! The entry point and exit handling of a command line program.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use norn_go as go;
 
@@ -20,6 +20,12 @@ pub fn run(
         std::process::exit(BAD_ARGS)
     });
     run_with(&words, name, name_in_etcd, start)
+}
+
+/// The program of this name beside the running one, or else the one in `PATH`.
+pub fn sibling(name: &str) -> PathBuf {
+    let beside = std::env::current_exe().map(|own| own.with_file_name(name));
+    beside.ok().filter(|path| path.is_file()).unwrap_or_else(|| name.into())
 }
 
 /// Like [`run`], with arguments other than those of [`norn_go::utf8_arguments`].

@@ -1,5 +1,6 @@
 //! The checks: pure functions from what was observed to findings.
 
+mod backup;
 mod certificates;
 mod consensus;
 mod load;
@@ -30,7 +31,9 @@ const CHECKS: [(&str, Check); 12] = [
 ];
 
 pub(super) fn run(cluster: &Cluster) -> Report {
-    let outcomes = CHECKS.map(|(check, run)| {
+    let of_backup = cluster.backup.as_ref().map(|_| ("backup", backup::backup as Check));
+
+    let outcomes = CHECKS.into_iter().chain(of_backup).map(|(check, run)| {
         let mut outcome = Outcome { check, ..Outcome::default() };
         // No check can tell that it has seen all members.
         if let Err(reason) = &cluster.listing {
@@ -39,7 +42,7 @@ pub(super) fn run(cluster: &Cluster) -> Report {
         run(cluster, &mut outcome);
         outcome
     });
-    Report(outcomes.into())
+    Report(outcomes.collect())
 }
 
 /// Runs `check` for each member that serves. Records a skip for the others, and where it fails.

@@ -13,7 +13,7 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::TopRequest;
 use prost::Message;
 
-use super::observed::{Cluster, Member, Observed, Prefixes, Sample, Unavailable};
+use super::observed::{Cluster, Member, Observed, Prefixes, Sample, Timeline, Unavailable};
 use super::{histories, http_probe, prefixes};
 use crate::commands::http_connection::Connection;
 use crate::commands::metrics::Metrics;
@@ -38,7 +38,10 @@ struct Probe {
     is_indirect: bool,
 }
 
-pub(super) async fn cluster(config: &Config) -> CommandResult<Cluster> {
+pub(super) async fn cluster(
+    config: &Config,
+    backup: Option<Observed<Vec<Timeline>>>,
+) -> CommandResult<Cluster> {
     let given = join_all(config.endpoints.iter().map(|url| Probe::open(config, url))).await;
     let given: Result<Vec<Probe>, Error> = given.into_iter().collect();
     let mut probes = given.map_err(|error| CommandError::new(exit::BAD_CONNECTION, error))?;
@@ -64,7 +67,8 @@ pub(super) async fn cluster(config: &Config) -> CommandResult<Cluster> {
 
     let members = match_members(listed, probes.iter().map(|probe| probe.member.clone()).collect());
     let time = unix_time();
-    let mut cluster = Cluster { time, listing, members, prefixes: Ok(Prefixes::default()) };
+    let mut cluster =
+        Cluster { time, listing, members, prefixes: Ok(Prefixes::default()), backup: None };
 
     let client_of = |member: &Member| {
         cluster.ensure_serving(member)?;
@@ -78,7 +82,40 @@ pub(super) async fn cluster(config: &Config) -> CommandResult<Cluster> {
         member.hash = hash;
     }
     cluster.prefixes = prefixes;
+
+    cluster.backup = match backup {
+        Some(Ok(timelines)) => Some(Ok(with_contradictions(timelines, &cluster, &clients).await)),
+        other => other,
+    };
     Ok(cluster)
+}
+
+/// Marks the timelines of this cluster's ID whose last hash differs from the leader's.
+async fn with_contradictions(
+    mut timelines: Vec<Timeline>,
+    cluster: &Cluster,
+    clients: &[Observed<Client>],
+) -> Vec<Timeline> {
+    let is_small =
+        |member: &Member| member.second.size_in_use().is_ok_and(|size| size <= HASHED_BYTES_MAX);
+    let mut members = cluster.members.iter().zip(clients);
+    let Some((_, leader)) =
+        members.find(|(member, _)| member.second.is_leader() && is_small(member))
+    else {
+        return timelines;
+    };
+
+    for timeline in &mut timelines {
+        let is_own = timeline.is_current && Some(timeline.cluster_id) == cluster.id();
+        let Some(recorded) = timeline.hash.filter(|_| is_own) else { continue };
+
+        let request = pb::HashKvRequest { revision: recorded.revision };
+        timeline.is_contradicted =
+            call(leader, &method::HASH_KV, &request).await.is_ok_and(|now| {
+                now.compact_revision == recorded.compact_revision && now.hash != recorded.hash
+            });
+    }
+    timelines
 }
 
 impl Probe {

@@ -68,6 +68,7 @@ pub(super) fn healthy() -> Cluster {
         listing: Ok(pb::MemberListResponse { header: Some(header(1)), members: listed }),
         members,
         prefixes: Ok(Prefixes { groups, ..Prefixes::default() }),
+        backup: None,
     }
 }
 

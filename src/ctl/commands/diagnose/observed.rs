@@ -5,6 +5,7 @@ use std::time::Duration;
 use norn_membership::{Advice, Remedy};
 use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::TopResponse;
+use serde::Deserialize;
 
 use crate::commands::metrics::Metrics;
 
@@ -32,6 +33,33 @@ pub(super) struct Cluster {
     /// The listed members, and then the endpoints that belong to none of them.
     pub members: Vec<Member>,
     pub prefixes: Observed<Prefixes>,
+    /// `None` without `--backup`.
+    pub backup: Option<Observed<Vec<Timeline>>>,
+}
+
+/// The end of one history, from the output of `nornbackup list --write-out json`.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub(super) struct Timeline {
+    #[serde(rename = "timeline")]
+    pub number: u32,
+    pub cluster_id: u64,
+    pub revision: i64,
+    /// Whether no later timeline has replaced it.
+    pub is_current: bool,
+    /// The last hash that its cluster has computed.
+    pub hash: Option<RecordedHash>,
+    /// The number of revisions in other timelines that the recovery of its cluster has left out.
+    pub left_out: i64,
+    /// Whether the cluster has another hash at that revision.
+    #[serde(skip)]
+    pub is_contradicted: bool,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(super) struct RecordedHash {
+    pub revision: i64,
+    pub compact_revision: i64,
+    pub hash: u32,
 }
 
 #[derive(Clone)]
@@ -232,6 +260,19 @@ impl Member {
 
     pub(crate) fn responds(&self) -> bool {
         self.second.responds() || self.waits_for().is_some()
+    }
+
+    /// The error with which this command or the server has refused the other's certificate.
+    pub(crate) fn certificate_error(&self) -> Option<&Unavailable> {
+        let errors = [self.certificate_expiry.as_ref().err(), self.unready.as_ref().err()];
+
+        // A server that refuses the client's certificate may say only `UnknownCA`.
+        let is_about_certificate = |error: &&Unavailable| {
+            let text = error.0.to_lowercase();
+            text.contains("certificate") || text.contains("fatal alert")
+        };
+
+        errors.into_iter().flatten().find(is_about_certificate)
     }
 
     /// Why a member with automatic membership serves no clients.

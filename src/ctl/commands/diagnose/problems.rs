@@ -22,13 +22,16 @@ macro_rules! problems {
 
 problems! {
     MEMBER_DOWN: "member-down", "operating/runbooks.md#a-member-is-down",
-        "Read the end of its log, and start or restart it. If its data is lost, replace it.";
+        "Read the end of its log, and start or restart it. Replace it only if its disk is lost, or \
+         the log says so: if other disks were rolled back, it has the only copy of some writes.";
+    CERTIFICATE_REFUSED: "certificate-refused", "operating/runbooks.md#a-certificate-expires",
+        "Correct the certificate that the error names, the TLS flags, or the clock. No data is lost.";
     JOINING: "member-joining", "operating/runbooks.md#a-member-lags",
         "Wait until it has received the data.";
     TWO_CLUSTERS: "two-clusters", "operating/runbooks.md#two-clusters-have-met",
         Remedy::ChooseCluster.summary();
     UNREACHABLE: "endpoint-unreachable", "operating/runbooks.md#a-member-is-down",
-        "Check the address, the TLS flags, firewalls, and that the process is running.";
+        "Check that the process is running, and then the address and firewalls.";
     UNSTARTED: "member-unstarted", "reference/manual-membership.md#add-a-member",
         "Start the member, or remove it with `nornctl member remove`.";
     WAITING: "member-waiting", "operating/runbooks.md#members-wait",
@@ -79,6 +82,13 @@ problems! {
         "Repair the file before the member restarts. Its log has the error.";
     HASHES: "hashes-differ", "operating/runbooks.md#data-inconsistency",
         Remedy::ChooseCluster.summary();
+    LOST_WRITES: "writes-lost", "operating/runbooks.md#the-backup-is-unhealthy",
+        "Unless that timeline is of another cluster, such as staging, stop all members. Pass a data \
+         directory and the backup to `nornutl recover`, which shows the writes that each lacks.";
+    LEFT_OUT: "writes-left-out", "reference/continuous-backup.md#old-timelines",
+        "`nornbackup status` names them. Once you have put back what you need, delete the old timeline.";
+    BACKUP_UNUSABLE: "backup-unusable", "operating/runbooks.md#the-backup-is-unhealthy",
+        "Check --backup, and that `nornbackup follow` runs.";
     HEAVY_CLIENT: "heavy-client", "operating/runbooks.md#find-a-heavy-client",
         "Confirm it with `nornctl top --cluster`, then stop or fix the client.";
     LARGE_PREFIX: "large-prefix", "operating/runbooks.md#find-what-fills-the-database",

@@ -59,7 +59,7 @@ mod tests {
         cluster.members[2].listed.as_mut().unwrap().name = "\x1b[2J".to_owned();
         let wanted = "\
 CRITICAL members: \\u{1b}[2J does not respond at http://n3:1: connection refused
-  Remedy:  Read the end of its log, and start or restart it. If its data is lost, replace it.
+  Remedy:  Read the end of its log, and start or restart it. Replace it only if its disk is lost, or the log says so: if other disks were rolled back, it has the only copy of some writes.
   Runbook: docs/operating/runbooks.md#a-member-is-down
 
 Skipped leader, lag, versions, alarms, quota, compaction, disk, certificates, hashes, clients \

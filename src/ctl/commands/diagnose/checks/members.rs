@@ -48,7 +48,9 @@ pub(super) fn members(cluster: &Cluster, out: &mut Outcome) {
 
     for (SharedFinding { problem, verbs, detail, remedy }, members) in shared {
         let verb = verbs[usize::from(members.len() > 1)];
-        out.advise(Critical, problem, &format!("{} {verb} {detail}", labels(members)), remedy);
+        let severity = if *problem == problems::CERTIFICATE_REFUSED { Warning } else { Critical };
+
+        out.advise(severity, problem, &format!("{} {verb} {detail}", labels(members)), remedy);
     }
 
     for member in others {
@@ -82,6 +84,15 @@ fn shared_finding<'a>(cluster: &Cluster, member: &'a Member) -> Option<SharedFin
     if let Some(reason) = member.waits_for() {
         let reason = advice.map_or(reason, |advice| &advice.finding);
         return finding(&problems::WAITING, ["serves", "serve"], format!("no clients: {reason}"));
+    }
+
+    // A member with a leader gives this advice only about a certificate.
+    let has_leader = member.second.has_leader() == Ok(true);
+    if let Some(advice) =
+        advice.filter(|advice| has_leader && advice.remedy == Remedy::CorrectFlags)
+    {
+        let detail = advice.finding.clone();
+        return finding(&problems::CERTIFICATE_REFUSED, ["reports:", "report:"], detail);
     }
 
     let own = cluster.id()?;
@@ -157,6 +168,14 @@ fn unstarted(cluster: &Cluster, member: &Member, out: &mut Outcome) {
 }
 
 fn unresponsive(cluster: &Cluster, member: &Member, out: &mut Outcome) {
+    if let Some(error) = member.certificate_error() {
+        let is_connected = cluster.serving().any(|peer| peer.is_connected_to(member) == Ok(true));
+        let severity = if member.is_voter() && !is_connected { Critical } else { Warning };
+
+        let summary = format!("{} runs, but a certificate is refused: {error}", member.label());
+        return out.find(severity, &problems::CERTIFICATE_REFUSED, summary);
+    }
+
     // A failure to connect is the most precise cause.
     let cause = member.certificate_expiry.as_ref().err().or(member.second.status.as_ref().err());
     let cause = cause.map_or("", |cause| &cause.0);

@@ -3,7 +3,7 @@ use serde_json::json;
 
 use super::run;
 use crate::commands::diagnose::fixtures::{Change, NOW, healthy, hide, set, stop};
-use crate::commands::diagnose::observed::{Cluster, Unavailable};
+use crate::commands::diagnose::observed::{Cluster, Timeline, Unavailable};
 use crate::commands::diagnose::problems;
 
 const DAY: i64 = 86_400;
@@ -61,9 +61,38 @@ fn lose_two_volumes(cluster: &mut Cluster) {
     status(cluster).leader = 0;
 }
 
+/// Gives the cluster, which is at revision 0, a backup with a current timeline for each pair of a
+/// cluster ID and a revision.
+fn back_up<'a>(cluster: &'a mut Cluster, ends: &[(u64, i64)]) -> &'a mut Timeline {
+    let timelines = ends.iter().zip(1..).map(|(&(cluster_id, revision), number)| Timeline {
+        number,
+        cluster_id,
+        revision,
+        is_current: true,
+        ..Timeline::default()
+    });
+
+    &mut cluster.backup.insert(Ok(timelines.collect())).as_mut().unwrap()[0]
+}
+
 /// Each change, with the start of each finding that it must cause.
 const CASES: &[(Change, &[&str])] = &[
     (|c| stop(c, 2), &["critical member-down n3 does not respond at http://n3:1: connection ref"]),
+    (
+        |c| {
+            stop(c, 2);
+            c.members[2].certificate_expiry =
+                Err(Unavailable::new("received fatal alert: UnknownCA"));
+        },
+        &["critical certificate-refused n3 runs, but a certificate is refused"],
+    ),
+    (|c| c.members[1].advice = advice("correct-flags"), &["warning certificate-refused n2"]),
+    (|c| _ = back_up(c, &[(0xc, 0)]), &[]),
+    (|c| _ = back_up(c, &[(0xc, 9)]), &["critical writes-lost the cluster does not continue"]),
+    (|c| _ = back_up(c, &[(0xc, 0), (0xc, 0)]), &["critical writes-lost"]),
+    (|c| back_up(c, &[(0xc, 0)]).is_contradicted = true, &["critical writes-lost"]),
+    (|c| back_up(c, &[(0xc, 0)]).left_out = 3, &["warning writes-left-out"]),
+    (|c| _ = back_up(c, &[(0xd, 0)]), &["warning backup-unusable no current timeline"]),
     (|c| hide(&mut c.members[2]), &["warning endpoint-unreachable n3"]),
     (|c| c.members[2].endpoint.clear(), &["warning member-joining n3"]),
     (
@@ -216,7 +245,7 @@ const CASES: &[(Change, &[&str])] = &[
             hide(&mut c.members[1]);
             c.members[1].certificate_expiry = Err(Unavailable::new("certificate has expired"));
         },
-        &["critical certificate-expiry the TLS handshake", "warning endpoint-unreachable"],
+        &["critical certificate-expiry the TLS handshake", "warning certificate-refused"],
     ),
     (
         |c| metrics(c, "norn_tls_reload_failed{file=\"p\",flag=\"f\"} 1"),
