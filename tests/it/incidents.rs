@@ -1,6 +1,7 @@
 //! Incidents in a cluster with the production configuration, under writes. The tests do what the
 //! members and the manual tell an operator to do.
 
+mod aftermath;
 mod epochs;
 mod host;
 mod init;

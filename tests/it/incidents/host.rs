@@ -24,7 +24,7 @@ pub(crate) struct Host {
     /// The network in front of the peer port, if it has a delay.
     relay: Option<Relay>,
     /// The directory that stands for `/etc/norn`.
-    etc: PathBuf,
+    pub etc: PathBuf,
     /// Keys that replace those of the production configuration, or are added to it.
     settings: BTreeMap<String, String>,
 }
