@@ -4,7 +4,7 @@
 //! A file is copied up on its first write. Without a lower directory this is a plain synchronous
 //! disk.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -22,6 +22,9 @@ mod os;
 /// Maximum number of cached file handles, so that reading a long log opens each file once. Far
 /// below the process's limit.
 const OPEN_MAX: usize = 256;
+
+/// The same for the files that are open for writing.
+const WRITING_MAX: usize = 16;
 
 /// The location of a data directory's files.
 #[derive(Clone, Debug)]
@@ -50,6 +53,15 @@ struct OverlayState {
     /// Files of the lower directory that were removed or renamed (whiteouts).
     whiteouts: BTreeSet<FileName>,
     open: HashMap<FileName, Arc<File>>,
+    writing: BTreeMap<FileName, Writing>,
+}
+
+/// A file that is open for writing. Its writes are synced through this descriptor before it is
+/// closed, because a close may be the only other call that reports their failure.
+#[derive(Debug)]
+struct Writing {
+    handle: Arc<File>,
+    is_dirty: bool,
 }
 
 /// A read handle of a [`LayeredDisk`].
@@ -150,6 +162,45 @@ impl LayeredReader {
         Ok(path)
     }
 
+    /// The descriptor for the next write to a file.
+    fn writable(&self, file: &FileName) -> Result<Arc<File>, DiskError> {
+        if let Some(writing) = self.lock_state().writing.get_mut(file) {
+            writing.is_dirty = true;
+            return Ok(Arc::clone(&writing.handle));
+        }
+
+        if self.lock_state().writing.len() >= WRITING_MAX {
+            self.close(|_| true)?;
+        }
+
+        let handle = Arc::new(self.open_writable(file)?);
+        let writing = Writing { handle: Arc::clone(&handle), is_dirty: true };
+        self.lock_state().writing.insert(file.clone(), writing);
+        Ok(handle)
+    }
+
+    fn sync(&self, file: &FileName) -> Result<(), DiskError> {
+        let handle = self.lock_state().writing.get_mut(file).map(|writing| {
+            writing.is_dirty = false;
+            Arc::clone(&writing.handle)
+        });
+
+        let handle = handle.map_or_else(|| File::open(self.upper(file)).map(Arc::new), Ok);
+        let synced = handle.and_then(|handle| handle.sync_data());
+        synced.map_err(|error| to_disk_error(file, "sync", &error))
+    }
+
+    /// Closes some of the files that are open for writing.
+    fn close(&self, is_closed: impl Fn(&FileName) -> bool) -> Result<(), DiskError> {
+        let closed: Vec<_> =
+            self.lock_state().writing.extract_if(.., |file, _| is_closed(file)).collect();
+
+        for (file, writing) in closed.iter().filter(|(_, writing)| writing.is_dirty && self.syncs) {
+            writing.handle.sync_data().map_err(|error| to_disk_error(file, "sync", &error))?;
+        }
+        Ok(())
+    }
+
     /// Opens the file for writing in the upper directory, copying it up first if necessary.
     fn open_writable(&self, file: &FileName) -> Result<File, DiskError> {
         let upper = self.upper(file);
@@ -233,12 +284,12 @@ impl LayeredReader {
                 Ok(())
             }
             DiskOp::Write { file, offset, data } => self
-                .open_writable(file)?
+                .writable(file)?
                 .write_all_at(data, *offset)
                 .map_err(|error| to_disk_error(file, "write", &error)),
             DiskOp::Zero { file, offset, len } => self.zero(file, *offset, *len),
             DiskOp::SetLen { file, len } => self
-                .open_writable(file)?
+                .writable(file)?
                 .set_len(*len)
                 .map_err(|error| to_disk_error(file, "truncate", &error)),
             DiskOp::Reserve { file, len } => self.grow(file, *len),
@@ -250,6 +301,7 @@ impl LayeredReader {
                 let mut moved = Vec::new();
                 self.copy_up(from, &mut moved)?;
                 // The handles are closed first: a share renames no directory with an open file.
+                self.close(|name| is_within(name, from) || is_within(name, to))?;
                 let mut state = self.lock_state();
                 state.open.retain(|name, _| !is_within(name, from) && !is_within(name, to));
                 self.make_parent(to)
@@ -279,10 +331,9 @@ impl LayeredReader {
             }
             DiskOp::SyncDir { dir } if self.syncs => entries::sync_dir(&self.upper(dir))
                 .map_err(|error| to_disk_error(dir, "sync", &error)),
-            DiskOp::Sync { file } if self.syncs => File::open(self.upper(file))
-                .and_then(|handle| handle.sync_data())
-                .map_err(|error| to_disk_error(file, "sync", &error)),
-            DiskOp::Sync { .. } | DiskOp::SyncDir { .. } | DiskOp::Close { .. } => Ok(()),
+            DiskOp::Sync { file } if self.syncs => self.sync(file),
+            DiskOp::Sync { .. } | DiskOp::SyncDir { .. } => Ok(()),
+            DiskOp::Close { file } => self.close(|name| name == file),
         }
     }
 
@@ -292,22 +343,22 @@ impl LayeredReader {
         if self.lower.is_some() {
             state.whiteouts.insert(file.clone());
         }
-        let handle = state.open.remove(file);
+        let handles = (state.open.remove(file), state.writing.remove(file));
 
         // Closing a large file that is removed takes long, so others must not wait for it.
         drop(state);
-        drop(handle);
+        drop(handles);
     }
 
     fn grow(&self, file: &FileName, to: u64) -> Result<(), DiskError> {
-        let handle = self.open_writable(file)?;
+        let handle = self.writable(file)?;
         let len = handle.metadata().map_err(|error| to_disk_error(file, "stat", &error))?.len();
         handle.set_len(len.max(to)).map_err(|error| to_disk_error(file, "extend", &error))
     }
 
     fn zero(&self, file: &FileName, offset: u64, len: u64) -> Result<(), DiskError> {
         self.grow(file, offset + len)?;
-        let handle = self.open_writable(file)?;
+        let handle = self.writable(file)?;
 
         let zeros = vec![0; len.min(1 << 20) as usize];
         let mut at = offset;
