@@ -1,7 +1,7 @@
 //! The errors of a replica and of a member.
 
 use norn_raft::codec::CodecError;
-use norn_raft::{ConfigError, NodeId, StepError};
+use norn_raft::{ConfigError, NodeId, SafetyViolation, StepError};
 use norn_storage::DiskError;
 use norn_storage::snap_file::SnapError;
 use norn_storage::wal::WalError;
@@ -9,19 +9,22 @@ use norn_storage::wal::WalError;
 /// Why a state machine cannot read a snapshot.
 pub type RestoreError = Box<dyn std::error::Error + Send + Sync>;
 
+/// The way out for a member with damaged files.
+const REMEDY: &str = "keep the directory, and join with an empty one";
+
 /// An error after which the replica must be dropped. [`Replica::open`](crate::Replica::open) then
 /// recovers what is durable, or fails too.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A write has failed, and its effect is unknown.
-    #[error(transparent)]
+    #[error("{0}. Free space or repair the disk, and open the member again")]
     Disk(#[from] DiskError),
     /// The WAL cannot be opened.
-    #[error(transparent)]
+    #[error("{}", .0.to_string().replace(norn_storage::REMEDY, REMEDY))]
     Wal(#[from] WalError),
     /// The newest snapshot file is missing or corrupt.
-    #[error(transparent)]
+    #[error("{0}; {REMEDY}")]
     SnapshotFile(#[from] SnapError),
     /// An intact record does not contain what this crate writes.
     #[error("cannot decode an entry or a snapshot: {0}")]
@@ -30,8 +33,14 @@ pub enum Error {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A message shows that acknowledged entries were lost, here or on a majority.
-    #[error("{0}. Was a directory restored from a copy? Keep it, and join with an empty one")]
+    #[error("{0}. {remedy}", remedy = remedy_for(*.0))]
     Safety(StepError),
+    /// An earlier run has stopped, because the member had lost entries.
+    #[error(
+        "rolled-back: this member has lost entries that it had acknowledged, and must not vote. \
+         Keep the directory, and join with an empty one"
+    )]
+    RolledBack,
     /// The state machine has rejected a snapshot.
     #[error(
         "the state machine cannot read a snapshot: {0}. Run a version of the program that can read it"
@@ -46,9 +55,12 @@ pub enum Error {
          must join its group as a new one"
     )]
     NoMember,
-    /// The disk has a member's snapshot, but not its log.
-    #[error("wal: it is missing. Keep the directory, and join with an empty one")]
+    /// The disk has a member's other files, but not its log.
+    #[error("wal: it is missing; {REMEDY}")]
     MissingLog,
+    /// The log lacks a record that it has had.
+    #[error("wal: it lacks its newest file, or is an older copy; {REMEDY}")]
+    ShortenedLog,
     /// A new member cannot be made on this disk.
     #[error("there are a member's files here already. Open that member, or use another directory")]
     MemberExists,
@@ -81,4 +93,14 @@ pub enum TransferError {
     /// The log has grown by more than twice the snapshot's size in the meantime.
     #[error("commands arrive faster than the follower catches up; check its link and its disk")]
     TooSlow,
+}
+
+fn remedy_for(error: StepError) -> &'static str {
+    match error {
+        StepError::SafetyViolation(SafetyViolation::Conflict { .. }) => {
+            "Were other members' directories restored from copies? This one may have the only copy \
+             of some writes, so keep it"
+        }
+        _ => "Was this directory restored from a copy? Keep it, and join with an empty one",
+    }
 }

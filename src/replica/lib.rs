@@ -74,6 +74,7 @@ mod service;
 mod snapshot;
 mod snapshot_files;
 mod state_machine;
+mod wal_end;
 
 pub use bytes::Bytes;
 pub use error::{Error, RestoreError, TransferError};

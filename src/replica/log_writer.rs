@@ -6,10 +6,13 @@
 use std::collections::VecDeque;
 
 use norn_raft::{Entry, HardState, Index, Message, Snapshot, Term, codec};
-use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalSnapshot};
+use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalMark, WalSnapshot};
 use norn_storage::{BatchId, Disk, DiskBatch, DiskError, DiskOp, DiskQueue};
 
-use crate::snapshot_files as files;
+use crate::{snapshot_files as files, wal_end};
+
+/// The end of the WAL is recorded again with the first write after this many ticks.
+const END_INTERVAL_TICKS: u64 = 100;
 
 pub(crate) struct LogWriter {
     wal: Wal,
@@ -21,6 +24,11 @@ pub(crate) struct LogWriter {
     appends: VecDeque<Message>,
     own_snapshot: Option<Snapshot>,
     in_flight: Option<(BatchId, LogWrite)>,
+    /// The ticks since that write was submitted.
+    ticks_in_write: u64,
+    /// Its last record, if that is to be stored as the end of the WAL.
+    new_end: Option<WalMark>,
+    ticks_until_end: u64,
     unsubmitted: Vec<(FileWrite, Vec<DiskOp>)>,
     file_writes: VecDeque<FileWrite>,
     batches: u64,
@@ -46,6 +54,7 @@ pub(crate) enum FileWrite {
         end: u64,
     },
     Removal,
+    WalEnd,
 }
 
 pub(crate) enum Written {
@@ -63,10 +72,22 @@ impl LogWriter {
             appends: VecDeque::new(),
             own_snapshot: None,
             in_flight: None,
+            ticks_in_write: 0,
+            new_end: None,
+            ticks_until_end: 0,
             unsubmitted: Vec::new(),
             file_writes: VecDeque::new(),
             batches: 0,
         }
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.ticks_in_write += u64::from(self.in_flight.is_some());
+        self.ticks_until_end = self.ticks_until_end.saturating_sub(1);
+    }
+
+    pub(crate) fn ticks_in_write(&self) -> u64 {
+        self.ticks_in_write
     }
 
     pub(crate) fn append(&mut self, append: Message) {
@@ -107,6 +128,12 @@ impl LogWriter {
                 return Ok(Some(Written::Log(write)));
             }
 
+            let has_new_file = ops.iter().any(|op| matches!(op, DiskOp::SyncDir { .. }));
+            if has_new_file || self.ticks_until_end == 0 {
+                self.new_end = Some(self.wal.mark());
+                self.ticks_until_end = END_INTERVAL_TICKS;
+            }
+
             let id = self.submit(disk, DiskQueue::Log, ops);
             self.in_flight = Some((id, write));
             self.prepare_spare();
@@ -122,6 +149,11 @@ impl LogWriter {
 
         if let Some((_, write)) = self.in_flight.take_if(|(id, _)| *id == completion.id) {
             self.synced = write.state;
+            self.ticks_in_write = 0;
+
+            if let Some(end) = self.new_end.take() {
+                self.write_file(FileWrite::WalEnd, wal_end::write(end));
+            }
             return Ok(Some(Written::Log(write)));
         }
 

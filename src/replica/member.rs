@@ -7,12 +7,18 @@
 mod changes;
 mod client_session;
 mod clock;
+mod expiry;
+pub mod greetings;
 mod identity;
+mod io;
+mod job;
 mod outgoing;
 mod pending;
 mod protocol;
 mod replicated;
+mod rollback;
 mod roster;
+mod serving;
 mod sessions;
 
 use std::time::Duration;
@@ -24,24 +30,27 @@ use norn_storage::{Disk, DiskRead};
 use self::changes::Changes;
 pub use self::client_session::ClientSession;
 use self::clock::GroupClock;
+use self::expiry::Expiry;
 pub use self::identity::Identity;
+pub use self::io::{Input, Output, Stop};
+pub use self::job::{FinishedJob, Job};
+use self::job::{Outcome, Task};
 use self::outgoing::Outgoing;
 use self::pending::{Pending, TIMEOUT_TICKS};
 pub use self::protocol::{
-    Change, Group, MemberStatus, Peer, PeerMessage, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, Refusal,
-    Reply, Request, Response, Status, Write, WriteId,
+    Change, Group, LARGE_BYTES, MemberStatus, Peer, PeerMessage, REQUEST_BYTES_MAX,
+    RESPONSE_BYTES_MAX, Refusal, Reply, Request, Response, Status, Write, WriteId,
 };
-use self::replicated::AppliedBatch;
+use self::replicated::{AppliedBatch, decode_request};
 pub use self::replicated::{Batch, Replicated};
 use self::roster::Roster;
-use crate::error::{Error, RestoreError, TransferError};
+use crate::error::{Error, RestoreError};
 use crate::event::Event;
 use crate::options::Options;
 use crate::recovery;
 use crate::replica::Replica;
 use crate::service::Service;
 pub use crate::service::{DecodeError, EncodeError, decode_value, encode_value};
-pub use crate::snapshot::job::{FinishedJob, Job};
 
 /// A leader proposes nothing more while this many bytes are not applied. It is below the limit at
 /// which Raft would drop a batch.
@@ -50,6 +59,8 @@ const UNAPPLIED_BYTES_MAX: u64 = 32 << 20;
 const PROBE_TICKS: u64 = 20;
 /// Ticks between two announcements of the group's time.
 const ANNOUNCEMENT_TICKS: u64 = 5;
+/// The time for which a silent client keeps its results. It outlasts the default timeout of a call.
+const RETENTION: Duration = Duration::from_secs(20);
 
 /// The parameters of one start.
 #[derive(Clone, Debug)]
@@ -58,38 +69,26 @@ pub struct Settings {
     pub heartbeat: Duration,
     /// The number of clients whose results are remembered.
     pub clients_max: usize,
+    /// The ticks for which a silent client keeps its results.
+    pub retention_ticks: u64,
     /// The ID and the initial voters are taken from the disk.
     pub replica: Options,
 }
 
 impl Settings {
     /// `seed` is a random number that is new at every start.
-    pub fn new(seed: u64) -> Settings {
+    pub fn new(seed: u64, heartbeat: Duration) -> Settings {
         let replica = Options::new(NodeId::NONE, Vec::new(), seed);
 
-        Settings { heartbeat: Duration::from_millis(100), clients_max: 65_536, replica }
+        // With a long heartbeat, a few attempts take longer than that time.
+        let retention_ticks = (RETENTION.div_duration_f64(heartbeat) as u64).max(8 * TIMEOUT_TICKS);
+
+        Settings { heartbeat, clients_max: 65_536, retention_ticks, replica }
     }
 }
 
-#[derive(Debug)]
-pub enum Output<T> {
-    /// A message for another member. The network may lose, delay or duplicate it.
-    Send(NodeId, PeerMessage),
-    Respond(T, Response),
-    /// A [`Batch`] was applied, and these are the results of its writes.
-    Applied {
-        position: u64,
-        batch: Bytes,
-        results: Vec<Result<Bytes, Refusal>>,
-    },
-    LeaderChanged,
-    MembersChanged,
-    SnapshotInstalled(Index),
-    TransferFailed(NodeId, TransferError),
-}
-
-/// Call any of its methods, and then [`Member::poll`] and [`Member::take_job`]. Each request has a
-/// token `T`, which comes back with its one response.
+/// A host calls [`Member::turn`] and then [`Member::take_job`], whenever there is an input, the
+/// disk has completed a write, or the [deadline](Member::deadline) has come.
 pub struct Member<S, T> {
     replica: Replica<Replicated<S>>,
     identity: Identity,
@@ -105,6 +104,18 @@ pub struct Member<S, T> {
     leadership: (Term, NodeId),
     /// Present while this member leads.
     changes: Option<Changes>,
+    expiry: Expiry,
+    is_disk_stalled: bool,
+    /// When the running job has begun, unless it applies commands, as the other members do too.
+    own_job_since: Option<u64>,
+    /// The last tick in which bytes of a large message have moved.
+    moved_at: u64,
+    /// Commands and queries take turns at the state, so that neither starves.
+    have_queries_priority: bool,
+    /// The index of the newest snapshot that an output has named.
+    snapshot_index: Index,
+    /// The tick at which the member stops, if no successor leads before.
+    stops_at: Option<u64>,
     pending: Pending<T>,
     outgoing: Outgoing,
     outputs: Vec<Output<T>>,
@@ -115,6 +126,10 @@ pub struct Member<S, T> {
 /// # Errors
 /// The disk has a member's files.
 pub fn check_is_empty(disk: &impl DiskRead) -> Result<(), Error> {
+    if Identity::exists(disk)? {
+        return Err(Error::MemberExists);
+    }
+
     recovery::check_is_empty(disk)
 }
 
@@ -129,20 +144,28 @@ impl<S: Service, T> Member<S, T> {
         settings: Settings,
         now: Duration,
     ) -> Result<Self, Error> {
-        recovery::check_is_empty(disk)?;
-        identity.write(disk)?;
+        check_is_empty(disk)?;
+        identity.prepare(disk)?;
         recovery::create(disk, &replica_options(identity, &settings))?;
 
         Member::open(disk, settings, now)
     }
 
-    /// `now` is the time of a monotonic clock, here and in [`Member::poll`].
+    /// `now` is the time of a monotonic clock, here and in [`Member::turn`].
     ///
     /// # Errors
     /// The disk has no member, or its files are damaged.
     pub fn open(disk: &mut impl Disk, settings: Settings, now: Duration) -> Result<Self, Error> {
         let identity = Identity::read(disk)?;
-        let replica = Replica::<Replicated<S>>::open(disk, &replica_options(&identity, &settings))?;
+        rollback::check(disk)?;
+
+        let replica =
+            match Replica::<Replicated<S>>::open(disk, &replica_options(&identity, &settings)) {
+                Err(Error::NoMember) => return Err(Error::MissingLog),
+                opened => opened?,
+            };
+        Identity::complete(disk)?;
+
         let records = &replica.state().records;
 
         Ok(Member {
@@ -154,6 +177,13 @@ impl<S: Service, T> Member<S, T> {
             next_tick_at: now + settings.heartbeat,
             leadership: (replica.raft().term(), NodeId::NONE),
             changes: None,
+            expiry: Expiry::new(settings.retention_ticks),
+            is_disk_stalled: false,
+            own_job_since: None,
+            moved_at: 0,
+            have_queries_priority: false,
+            snapshot_index: replica.raft().storage().own_snapshot().index,
+            stops_at: None,
             pending: Pending::new(),
             outgoing: Outgoing::default(),
             outputs: Vec::new(),
@@ -171,11 +201,16 @@ impl<S: Service, T> Member<S, T> {
         self.replica.raft()
     }
 
-    /// The service, and the number of batches that it has applied. `None` during a snapshot.
+    /// The service, and the number of batches that it has applied. `None` during a job.
     pub fn service(&self) -> Option<(&S, u64)> {
-        let Replicated { service, records } = self.replica.state();
+        let state = self.replica.has_state().then(|| self.replica.state())?;
 
-        self.replica.has_state().then_some((service, records.position))
+        Some((&state.service, state.records.position))
+    }
+
+    /// The number of batches that the member has applied.
+    pub fn position(&self) -> u64 {
+        self.position
     }
 
     pub fn address_of(&self, id: NodeId) -> Option<&str> {
@@ -184,8 +219,19 @@ impl<S: Service, T> Member<S, T> {
 
     pub fn status(&self) -> Status {
         let raft = self.raft();
+        let storage = raft.storage();
+
+        let followers = raft.progress().filter(|(id, _)| raft.is_leader() && *id != raft.id());
+        let lags = followers.filter_map(|(id, progress)| {
+            let lag = raft.committed().0.saturating_sub(progress.matched.0);
+            Some((self.address_of(id)?.to_owned(), lag))
+        });
 
         Status {
+            committed: raft.committed().0,
+            lags: lags.collect(),
+            log_bytes: storage.payload_bytes(storage.own_snapshot().index, storage.last_index()),
+            snapshot_bytes: self.replica.snapshot_bytes(),
             address: self.identity.member.address.clone(),
             is_voter: self.is_voter(),
             leader: self.address_of(raft.leader()).map(str::to_owned),
@@ -195,32 +241,51 @@ impl<S: Service, T> Member<S, T> {
         }
     }
 
-    /// Whether this member has created its group, and has never had another member.
-    pub fn is_sole_founder(&self) -> bool {
-        let is_founder = self.identity.member == self.identity.group.first_member;
-
-        // After a start, the roster is that of the snapshot until the log is applied.
-        let raft = self.raft();
-        let is_current = raft.is_leader() && raft.pending_conf_index() <= raft.applied();
-
-        is_founder && is_current && self.roster.members.len() == 1 && self.roster.removed.is_empty()
-    }
-
     fn is_voter(&self) -> bool {
         self.roster.member(self.identity.member.id).is_some_and(|own| own.is_voter)
     }
 
-    /// The time within which the member responds to every request.
+    /// The time after which the member refuses a request that makes no progress.
     pub fn request_timeout(&self) -> Duration {
         self.settings.heartbeat * TIMEOUT_TICKS as u32
     }
 
-    /// The time by which [`Member::poll`] must be called again.
+    /// The time by which [`Member::turn`] must be called again.
     pub fn deadline(&self) -> Duration {
         self.next_tick_at
     }
 
-    pub fn request(&mut self, token: T, request: Request) {
+    /// Handles inputs, and does the work that they, time and the disk's completions have caused.
+    /// The inputs of one turn share one entry of the log, and one message for each follower.
+    ///
+    /// # Errors
+    /// The member must stop: its disk has failed, it was removed, or it has lost entries.
+    pub fn turn(
+        &mut self,
+        inputs: impl IntoIterator<Item = Input<S, T>>,
+        disk: &mut impl Disk,
+        now: Duration,
+    ) -> Result<Vec<Output<T>>, Error> {
+        for input in inputs {
+            match input {
+                Input::Request(token, request) => self.request(token, request),
+                Input::Message(from, message) => {
+                    self.receive(&from, message).or_else(|error| rollback::record(disk, error))?;
+                }
+                Input::OtherGroup(address) => self.on_other_group(address),
+                Input::Transfer => self.moved_at = self.tick,
+                Input::Finished(finished) => self.finish_job(*finished, now)?,
+                Input::Stop => self.begin_stop(),
+            }
+        }
+
+        self.poll(disk, now)?;
+        self.stop_if_due();
+
+        Ok(std::mem::take(&mut self.outputs))
+    }
+
+    fn request(&mut self, token: T, request: Request) {
         if let Err(refusal) = self.check(&request) {
             return self.respond(token, Err(refusal));
         }
@@ -245,9 +310,13 @@ impl<S: Service, T> Member<S, T> {
 
     /// A command that no member can decode would stop them all, so it must not reach the log.
     fn check(&self, request: &Request) -> Result<(), Refusal> {
+        if let Request::Status = request {
+            return Ok(());
+        }
+        self.pending.check_room()?;
+
         match request {
-            Request::Status => Ok(()),
-            _ if self.pending.is_full() => Err(Refusal::Busy),
+            _ if self.is_held_up_by_disk() => Err(Refusal::DiskStalled),
             Request::Write(Write { command: bytes, .. }) | Request::Query(bytes)
                 if bytes.len() > REQUEST_BYTES_MAX =>
             {
@@ -258,11 +327,7 @@ impl<S: Service, T> Member<S, T> {
         }
     }
 
-    /// Handles a message from a member of the same group.
-    ///
-    /// # Errors
-    /// This member was removed, or has lost acknowledged entries. It must stop.
-    pub fn receive(&mut self, from: &Peer, message: PeerMessage) -> Result<(), Error> {
+    fn receive(&mut self, from: &Peer, message: PeerMessage) -> Result<(), Error> {
         self.roster.note_sender(from);
 
         match message {
@@ -293,29 +358,56 @@ impl<S: Service, T> Member<S, T> {
         Ok(())
     }
 
-    /// Begins to transfer the leadership. False if this member does not lead, or has no successor.
-    pub fn hand_over(&mut self) -> bool {
-        let raft = self.replica.raft_mut();
+    /// The next job. The host runs it, on any thread, and passes its result to a turn. A query
+    /// waits until the host `has_room` for its answer.
+    pub fn take_job(&mut self, has_room: impl Fn(&T) -> bool) -> Option<Job<S>> {
+        if !self.replica.has_state() {
+            return None;
+        }
 
-        self.changes.as_ref().is_some_and(|changes| changes.hand_over(raft, self.tick))
+        let task = if self.have_queries_priority {
+            self.take_queries(has_room).or_else(|| self.replica.take_job().map(Task::Replica))
+        } else {
+            self.replica.take_job().map(Task::Replica).or_else(|| self.take_queries(has_room))
+        }?;
+
+        self.have_queries_priority = matches!(task, Task::Replica(_));
+
+        let job = Job(task);
+        self.own_job_since = (job.kind() != "apply").then_some(self.tick);
+        Some(job)
     }
 
-    /// The next job. The host runs it, on any thread, and passes its result to `finish_job`.
-    pub fn take_job(&mut self) -> Option<Job<Replicated<S>>> {
-        self.replica.take_job()
+    fn take_queries(&mut self, has_room: impl Fn(&T) -> bool) -> Option<Task<S>> {
+        let queries = Some(self.pending.begin_queries(has_room)).filter(|all| !all.is_empty())?;
+        let state = self.replica.lend_state().expect("the caller has seen the state");
+
+        Some(Task::Queries { state, queries })
     }
 
-    /// # Errors
-    /// A received snapshot cannot be read. The member must stop.
-    pub fn finish_job(&mut self, finished: FinishedJob<Replicated<S>>) -> Result<(), Error> {
-        self.replica.finish_job(finished)
+    fn finish_job(&mut self, finished: FinishedJob<S>, now: Duration) -> Result<(), Error> {
+        self.own_job_since = None;
+
+        match finished.0 {
+            Outcome::Replica(finished) => {
+                let mut events = Vec::new();
+                self.replica.finish_job(finished, &mut events)?;
+                self.handle_events(events, now)
+            }
+            Outcome::Answers { state, answers } => {
+                self.replica.return_state(state);
+
+                for (token, answer) in
+                    self.pending.finish_queries(answers.len()).into_iter().zip(answers)
+                {
+                    self.respond(token, answer.map(Reply::Value));
+                }
+                Ok(())
+            }
+        }
     }
 
-    /// Does the work that time, the disk's completions and the other methods have caused.
-    ///
-    /// # Errors
-    /// The member must stop.
-    pub fn poll(&mut self, disk: &mut impl Disk, now: Duration) -> Result<Vec<Output<T>>, Error> {
+    fn poll(&mut self, disk: &mut impl Disk, now: Duration) -> Result<(), Error> {
         // After a pause, one tick follows. Many would start an election before any message is read.
         if now >= self.next_tick_at {
             self.next_tick_at = now + self.settings.heartbeat;
@@ -340,9 +432,19 @@ impl<S: Service, T> Member<S, T> {
             // What was applied may allow further proposals.
             self.send_requests(now);
             if !self.raft().has_ready() {
-                return Ok(std::mem::take(&mut self.outputs));
+                break;
             }
         }
+
+        let snapshot_index = self.raft().storage().own_snapshot().index;
+        if std::mem::replace(&mut self.snapshot_index, snapshot_index) != snapshot_index {
+            self.outputs.push(Output::SnapshotSaved(snapshot_index));
+        }
+
+        if self.changes.is_some() && self.replica.has_state() {
+            self.expiry.check(&self.replica.state().records.sessions, self.position, self.tick);
+        }
+        Ok(())
     }
 
     fn on_tick(&mut self) {
@@ -352,8 +454,11 @@ impl<S: Service, T> Member<S, T> {
         if let Some(changes) = &mut self.changes {
             changes.on_tick(self.replica.raft());
         }
-        for token in self.pending.take_expired(self.tick) {
-            self.respond(token, Err(Refusal::Unavailable));
+        self.watch_disk();
+        self.watch_job();
+
+        for (token, refusal) in self.pending.take_expired(self.tick, self.moved_at) {
+            self.respond(token, Err(refusal));
         }
 
         let own_id = self.identity.member.id;
@@ -415,6 +520,7 @@ impl<S: Service, T> Member<S, T> {
     fn on_leader_changed(&mut self) {
         let raft = self.replica.raft();
         self.changes = raft.is_leader().then(|| Changes::new(raft, self.tick));
+        self.expiry = Expiry::new(self.settings.retention_ticks);
 
         self.outputs.push(Output::LeaderChanged);
 
@@ -435,8 +541,10 @@ impl<S: Service, T> Member<S, T> {
         }
 
         while raft.uncommitted_bytes() < UNAPPLIED_BYTES_MAX
-            && let Some(writes) = self.outgoing.take_batch()
+            && let Some(mut writes) = self.outgoing.take_batch()
         {
+            self.expiry.add_releases(&mut writes);
+
             let time = self.clock.read(term, now);
             let batch = Batch { time, clients_max: self.settings.clients_max, writes };
 
@@ -495,7 +603,14 @@ impl<S: Service, T> Member<S, T> {
                 Event::MembersChanged => has_new_members = true,
                 Event::SnapshotInstalled(index) => {
                     has_new_members = true;
+                    self.snapshot_index = index;
                     self.outputs.push(Output::SnapshotInstalled(index));
+
+                    // The snapshot may include a write, and a later copy of it may be refused. Its
+                    // client must not take that for the result of a first attempt.
+                    for token in self.pending.take_all_writes() {
+                        self.respond(token, Err(Refusal::Unavailable));
+                    }
                 }
                 Event::TransferFailed { to, error } => {
                     self.outputs.push(Output::TransferFailed(to, error));
@@ -516,7 +631,9 @@ impl<S: Service, T> Member<S, T> {
             self.update_roster();
         }
         if let Some(round) = confirmed_round {
-            self.answer_reads(round);
+            for token in self.pending.confirm(round) {
+                self.respond(token, Ok(Reply::Status(self.status())));
+            }
         }
         Ok(())
     }
@@ -543,19 +660,6 @@ impl<S: Service, T> Member<S, T> {
         self.outputs.push(Output::MembersChanged);
     }
 
-    fn answer_reads(&mut self, round: u64) {
-        for (token, query) in self.pending.take_reads(round) {
-            let result = match query {
-                None => Ok(Reply::Status(self.status())),
-                Some(query) => decode_request(&query)
-                    .and_then(|query| self.replica.state().answer(query))
-                    .map(Reply::Value),
-            };
-
-            self.respond(token, result);
-        }
-    }
-
     fn respond(&mut self, token: T, result: Result<Reply, Refusal>) {
         self.outputs.push(Output::Respond(token, Response { position: self.position, result }));
     }
@@ -564,10 +668,6 @@ impl<S: Service, T> Member<S, T> {
 /// The time must not fall, so a leader must first apply the batches of earlier terms.
 fn can_read_clock(raft: &RawNode) -> bool {
     raft.is_leader() && raft.term_at(raft.applied()) == Some(raft.term())
-}
-
-fn decode_request<V: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<V, Refusal> {
-    decode_value(bytes).map_err(|error| Refusal::Undecodable(error.to_string()))
 }
 
 fn replica_options(identity: &Identity, settings: &Settings) -> Options {

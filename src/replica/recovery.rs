@@ -6,12 +6,12 @@
 use bytes::Bytes;
 use norn_raft::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Snapshot, Term, codec};
 use norn_storage::snap_file::SnapName;
-use norn_storage::wal::{Wal, WalHardState, WalPosition, WalSnapshot};
+use norn_storage::wal::{InspectedWal, Wal, WalHardState, WalPosition, WalSnapshot};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
 use crate::error::Error;
 use crate::options::Options;
-use crate::snapshot_files as files;
+use crate::{snapshot_files as files, wal_end};
 
 const WAL_DIR: &str = "wal";
 
@@ -29,7 +29,11 @@ pub(crate) fn check_is_empty(disk: &impl DiskRead) -> Result<(), Error> {
     let has_wal = Wal::exists(disk, &FileName::new(WAL_DIR))?;
     let has_snapshot = !disk.list(&files::dir())?.is_empty();
 
-    if has_wal || has_snapshot { Err(Error::MemberExists) } else { Ok(()) }
+    if has_wal || has_snapshot || wal_end::exists(disk)? {
+        Err(Error::MemberExists)
+    } else {
+        Ok(())
+    }
 }
 
 pub(crate) fn create(disk: &mut impl Disk, options: &Options) -> Result<(), Error> {
@@ -62,12 +66,18 @@ pub(crate) fn open(disk: &mut impl Disk, options: &Options) -> Result<Recovered,
     };
     let start = WalPosition { index: snapshot.index.0, term: snapshot.term.0 };
 
-    // `Wal::open` may write, so check the owner first. Another member's log must stay intact.
-    if Wal::read_only(disk, &dir, start)?.metadata != owner(options.id) {
+    // Opening may write, so check the owner first. Another member's log must stay intact.
+    let inspected = InspectedWal::read(disk, &dir, start)?;
+    if inspected.replay().metadata != owner(options.id) {
         return Err(Error::ForeignLog(options.id));
     }
+    if let Some(end) = wal_end::read(disk)?
+        && !inspected.contains(disk, end)?
+    {
+        return Err(Error::ShortenedLog);
+    }
 
-    let (wal, replay) = Wal::open(disk, dir, start, options.wal)?;
+    let (wal, replay) = Wal::open_inspected(disk, inspected, options.wal)?;
     let entries = replay.entries.into_iter().map(|entry| codec::decode_entry(entry.data));
     let entries = entries.collect::<Result<Vec<_>, _>>()?;
 

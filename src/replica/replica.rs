@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use norn_raft::{
-    ConfChange, ConfChangeKind, Entry, EntryKind, MemStorage, Message, MessageKind, NodeId,
+    ConfChange, ConfChangeKind, Entry, EntryKind, Index, MemStorage, Message, MessageKind, NodeId,
     ProposeError, RawNode, ReadState, StepError, codec,
 };
 use norn_storage::Disk;
@@ -17,15 +17,25 @@ use crate::event::Event;
 use crate::log_writer::{LogWrite, LogWriter, Written};
 use crate::options::Options;
 use crate::recovery::{self, Recovered};
+use crate::snapshot::job::{FinishedJob, Job, Outcome, Work};
 use crate::state_machine::StateMachine;
+
+/// A job keeps the outputs of its commands, which may be much larger than those.
+const COMMANDS_PER_JOB_MAX: usize = 8;
 
 /// One member of a group. Call any of its methods, and then [`Replica::poll`].
 pub struct Replica<M> {
     raft: RawNode,
     log: LogWriter,
-    state: M,
+    /// `None` while a job has it.
+    state: Option<M>,
     /// Committed entries that are not applied yet. The last of each batch has Raft's response.
     committed: VecDeque<(Entry, Vec<Message>)>,
+    /// Raft's responses for the entries that a job is applying.
+    applying: Vec<Message>,
+    /// The last entry that the state has, or that a job is applying to it. Raft's applied index
+    /// reaches it only at the end of a batch.
+    state_index: Index,
     /// Confirmed reads whose index is not applied yet.
     reads: Vec<ReadState>,
     snapshots: Snapshots<M>,
@@ -62,10 +72,12 @@ impl<M: StateMachine> Replica<M> {
         };
 
         Ok(Replica {
+            state_index: snapshot.index,
             raft: RawNode::new(config, MemStorage::recovered(snapshot, hard_state, entries))?,
             log: LogWriter::new(wal, hard_state),
-            state,
+            state: Some(state),
             committed: VecDeque::new(),
+            applying: Vec::new(),
             reads: Vec::new(),
             snapshots: Snapshots::new(options, snapshot_bytes),
         })
@@ -73,7 +85,21 @@ impl<M: StateMachine> Replica<M> {
 
     /// The state machine. It may be stale, unless a [`Replica::read`] has just become readable.
     pub fn state(&self) -> &M {
-        &self.state
+        self.state.as_ref().expect("a poll finishes its jobs")
+    }
+
+    /// Takes the state for queries, unless it is away or about to be replaced.
+    pub(crate) fn lend_state(&mut self) -> Option<M> {
+        if self.has_state() { self.state.take() } else { None }
+    }
+
+    pub(crate) fn return_state(&mut self, state: M) {
+        assert!(self.state.replace(state).is_none(), "a replica has one state");
+    }
+
+    /// The ticks for which the current write of the log has taken.
+    pub(crate) fn ticks_in_write(&self) -> u64 {
+        self.log.ticks_in_write()
     }
 
     /// The role, the leader, the members and the applied index.
@@ -88,6 +114,7 @@ impl<M: StateMachine> Replica<M> {
     /// Advances time by one heartbeat interval. An election timeout is 10 to 20 intervals.
     pub fn tick(&mut self) {
         self.raft.tick();
+        self.log.tick();
         self.snapshots.sender.tick(&mut self.raft);
     }
 
@@ -147,11 +174,64 @@ impl<M: StateMachine> Replica<M> {
             self.poll_without_jobs(disk, &mut events)?;
 
             let Some(job) = self.take_job() else { return Ok(events) };
-            self.finish_job(job.run(disk))?;
+            self.finish_job(job.run(disk), &mut events)?;
         }
     }
 
-    /// Like [`Replica::poll`], but leaves the encoding and decoding of snapshots to the caller.
+    /// The next job, if one is due and the last is finished. Call it right after a poll.
+    pub(crate) fn take_job(&mut self) -> Option<Job<M>> {
+        if !self.has_state() {
+            return None;
+        }
+
+        self.take_snapshot_job().or_else(|| self.take_commands())
+    }
+
+    fn take_commands(&mut self) -> Option<Job<M>> {
+        let mut commands = Vec::new();
+
+        while commands.len() < COMMANDS_PER_JOB_MAX
+            && let Some((entry, responses)) =
+                self.committed.pop_front_if(|(entry, _)| is_command(entry))
+        {
+            self.applying.extend(responses);
+            self.advance_state_to(entry.index);
+            commands.push(entry);
+        }
+
+        let state = self.state.take_if(|_| !commands.is_empty())?;
+        Some(Job(Work::Apply { state, commands }))
+    }
+
+    fn advance_state_to(&mut self, index: Index) {
+        assert_eq!(index.prev(), self.state_index, "each entry is applied once, and in order");
+
+        self.state_index = index;
+    }
+
+    pub(crate) fn finish_job(
+        &mut self,
+        finished: FinishedJob<M>,
+        events: &mut Vec<Event<M::Output>>,
+    ) -> Result<(), Error> {
+        match finished.0 {
+            Outcome::Applied { state, events: applied } => {
+                self.return_state(state);
+                events.extend(applied);
+
+                let responses = std::mem::take(&mut self.applying);
+                self.deliver(responses, events)
+            }
+            Outcome::Encoded { state, snapshot, content } => {
+                self.return_state(state);
+                self.save_snapshot(snapshot, content);
+                Ok(())
+            }
+            Outcome::Decoded(decoded) => self.on_decoded(decoded),
+        }
+    }
+
+    /// Like [`Replica::poll`], but leaves the commands and the snapshots to the caller's jobs.
     pub(crate) fn poll_without_jobs(
         &mut self,
         disk: &mut impl Disk,
@@ -161,7 +241,7 @@ impl<M: StateMachine> Replica<M> {
             while self.raft.has_ready() {
                 self.handle_ready(events);
             }
-            self.apply_committed(events)?;
+            self.apply_changes(events)?;
 
             match self.log.poll(disk)? {
                 Some(Written::Log(write)) => self.on_log_written(disk, write, events)?,
@@ -239,9 +319,10 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    fn apply_committed(&mut self, events: &mut Vec<Event<M::Output>>) -> Result<(), Error> {
+    /// Applies the committed entries before the next command.
+    fn apply_changes(&mut self, events: &mut Vec<Event<M::Output>>) -> Result<(), Error> {
         while self.has_state()
-            && let Some((entry, _)) = self.committed.front()
+            && let Some((entry, _)) = self.committed.front().filter(|(next, _)| !is_command(next))
         {
             // After a restart, this member must not need the vote of one that it has let go.
             if entry.kind != EntryKind::Normal && !self.log.ensure_commit(entry.index) {
@@ -249,41 +330,27 @@ impl<M: StateMachine> Replica<M> {
             }
 
             let (entry, responses) = self.committed.pop_front().expect("it has a first entry");
-            self.apply(entry, events)?;
+            self.advance_state_to(entry.index);
+
+            if entry.kind != EntryKind::Normal {
+                self.apply_change(&codec::decode_conf_change(entry.data)?, events);
+            }
+
             self.deliver(responses, events)?;
         }
         Ok(())
     }
 
-    /// Applies a committed entry: a membership change to Raft, or a command to the state machine.
-    fn apply(&mut self, entry: Entry, events: &mut Vec<Event<M::Output>>) -> Result<(), Error> {
-        let Entry { kind, index, data: command, .. } = entry;
-
-        if kind != EntryKind::Normal {
-            let change = codec::decode_conf_change(command)?;
-
-            // Raft refuses only the removal of the last voter, and then on every member.
-            if self.raft.apply_conf_change(&change.to_v2()).is_ok() {
-                self.state.on_change(&change);
-                events.push(Event::MembersChanged);
-            }
-            return Ok(());
+    fn apply_change(&mut self, change: &ConfChange, events: &mut Vec<Event<M::Output>>) {
+        // Raft refuses only the removal of the last voter, and then on every member.
+        if self.raft.apply_conf_change(&change.to_v2()).is_ok() {
+            self.state.as_mut().expect("no job has the state").on_change(change);
+            events.push(Event::MembersChanged);
         }
-
-        // A new leader's first entry is empty, and so is a membership change that it has dropped.
-        if !command.is_empty() {
-            let output = self.state.apply(&command);
-            events.push(Event::Applied { index, command, output });
-        }
-        Ok(())
     }
 
     /// Adds an event for each confirmed read whose index has been applied.
     fn release_reads(&mut self, events: &mut Vec<Event<M::Output>>) {
-        if !self.has_state() {
-            return;
-        }
-
         let applied = self.raft.applied();
         let seed = self.raft.config().seed.to_le_bytes();
 
@@ -296,4 +363,9 @@ impl<M: StateMachine> Replica<M> {
             }
         }
     }
+}
+
+/// A new leader's first entry is empty, and so is a membership change that it has dropped.
+fn is_command(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Normal && !entry.data.is_empty()
 }

@@ -72,9 +72,7 @@ impl fmt::Display for SnapError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SnapError::Disk(error) => error.fmt(f),
-            SnapError::Corrupt { file, what } => {
-                write!(f, "{file}: {what}; an older snapshot can serve")
-            }
+            SnapError::Corrupt { file, what } => write!(f, "{file}: {what}"),
         }
     }
 }

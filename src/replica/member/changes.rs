@@ -56,6 +56,10 @@ impl Changes {
         }
     }
 
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub(super) fn on_response(&mut self, from: NodeId, tick: u64) {
         self.responded_at.insert(from, tick);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::protocol::{Write, WriteId};
+use super::protocol::{Refusal, Write, WriteId};
 
 #[derive(Debug)]
 pub struct ClientSession {
@@ -38,6 +38,12 @@ impl ClientSession {
             sent_after: self.position,
             command,
         }
+    }
+
+    /// Whether a write that is refused like this was never executed and never will be, so that its
+    /// command can be sent as a new write. `attempts` counts those that a member may have taken.
+    pub fn may_begin_again(refusal: &Refusal, attempts: u64) -> bool {
+        *refusal == Refusal::Forgotten && attempts == 1
     }
 
     /// Says that a write has its result, or is given up.

@@ -25,6 +25,10 @@ impl Outgoing {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.writes.is_empty()
+    }
+
     pub(super) fn take_batch(&mut self) -> Option<Vec<Write>> {
         let mut batch = Vec::new();
         let mut bytes = 0;

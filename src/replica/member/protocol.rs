@@ -1,15 +1,18 @@
 //! What clients and members send to each other.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_raft::{Message, NodeId, Term};
+use norn_raft::{Message, MessageKind, NodeId, Term};
 use serde::{Deserialize, Serialize};
 
 /// The longest encoded command or query.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// The longest encoded output or answer.
 pub const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// A write or a message beyond this size may take long on a slow link.
+pub const LARGE_BYTES: usize = 128 << 10;
 /// The most members of a group, learners included.
 pub(super) const MEMBERS_MAX: usize = 15;
 
@@ -96,6 +99,18 @@ pub struct Status {
     pub applied: u64,
     /// All members, in the order of their addresses.
     pub members: Vec<MemberStatus>,
+    /// The index of the last entry that this member knows to be committed.
+    #[serde(skip)]
+    pub committed: u64,
+    /// For each other member's address, the committed entries that it lacks. Only a leader knows.
+    #[serde(skip)]
+    pub lags: BTreeMap<String, u64>,
+    /// The size of the commands since the last snapshot.
+    #[serde(skip)]
+    pub log_bytes: u64,
+    /// The size of the last snapshot.
+    #[serde(skip)]
+    pub snapshot_bytes: u64,
 }
 
 /// One member of a group.
@@ -136,8 +151,8 @@ pub enum Refusal {
     Undecodable(String),
     /// The command is not executed now, but an earlier attempt may have been.
     #[error(
-        "the group no longer remembers whether it has executed this command, because it has too \
-         many clients or results. Share one client between tasks"
+        "the group no longer remembers whether it has executed this command, because the first \
+         attempt is long ago, or because it has too many clients or results"
     )]
     Forgotten,
     /// Nothing was changed.
@@ -163,12 +178,26 @@ pub enum Refusal {
     /// The state is unchanged, and the member goes on.
     #[error("the service has panicked in this query. The member's output has the message")]
     QueryPanicked,
+    /// The request was not executed. The text names the limit.
+    #[error("the member has reached its limit of {0}")]
+    Overloaded(String),
+    /// A command may still take effect.
+    #[error("the member's disk does not complete its writes")]
+    DiskStalled,
+    /// Nothing was changed.
+    #[error(
+        "only a member's certificate can change the members. It names the host of that member, and \
+         is valid for servers"
+    )]
+    NotPermitted,
 }
 
 impl Refusal {
     /// Whether the same request may succeed later, or at another member.
     pub fn is_temporary(&self) -> bool {
-        matches!(self, Refusal::Unavailable | Refusal::Busy)
+        use Refusal::*;
+
+        matches!(self, Unavailable | Busy | Overloaded(_) | DiskStalled)
     }
 }
 
@@ -179,12 +208,32 @@ pub enum PeerMessage {
     Forward(Vec<Write>),
     Change(Change),
     ChangeResult(Change, Result<(), Refusal>),
-    /// From a member that is no voter, and may have been removed without learning of it.
+    /// Keeps a link open, and lets a member learn of its removal.
     Probe,
     /// The receiver is no longer a member.
     Removed,
     /// The group's time, from the leader of this term.
     Time(Term, Duration),
+}
+
+impl PeerMessage {
+    /// Whether it may be large. Heartbeats and votes must not wait behind such a message.
+    pub fn is_bulk(&self) -> bool {
+        match self {
+            PeerMessage::Raft(raft) => matches!(raft.kind, MessageKind::App | MessageKind::Snap),
+            other => matches!(other, PeerMessage::Forward(_)),
+        }
+    }
+
+    /// Whether both append the same entries. A leader that probes sends them with each heartbeat.
+    pub fn repeats(&self, earlier: &PeerMessage) -> bool {
+        let (PeerMessage::Raft(own), PeerMessage::Raft(earlier)) = (self, earlier) else {
+            return false;
+        };
+        let range = |of: &Message| (of.kind, of.term, of.index, of.entries.len());
+
+        own.kind == MessageKind::App && !own.entries.is_empty() && range(own) == range(earlier)
+    }
 }
 
 /// Raft's own encoding is stable, and limits the nesting of messages.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_raft::{ConfChange, ConfChangeKind, NodeId};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::protocol::{RESPONSE_BYTES_MAX, Refusal, Write, WriteId};
@@ -46,7 +47,7 @@ pub(super) struct Records {
     /// The number of batches that were applied, and the time of the last.
     pub(super) position: u64,
     pub(super) time: Duration,
-    sessions: Sessions,
+    pub(super) sessions: Sessions,
     /// The addresses of the members that have joined.
     pub(super) addresses: BTreeMap<NodeId, String>,
     /// A delayed request must not bring one of these back.
@@ -60,8 +61,9 @@ pub struct AppliedBatch {
 
 impl<S: Service> Replicated<S> {
     /// A panic must not stop the member, or the client's retries would stop all the others too.
-    pub(super) fn answer(&self, query: S::Query) -> Result<Bytes, Refusal> {
-        let answer = AssertUnwindSafe(|| encode_result(&self.service.query(query)));
+    pub(super) fn answer(&self, query: &[u8]) -> Result<Bytes, Refusal> {
+        let answer = || encode_result(&self.service.query(decode_request(query)?));
+        let answer = AssertUnwindSafe(answer);
 
         catch_unwind(answer).unwrap_or(Err(Refusal::QueryPanicked))
     }
@@ -122,6 +124,10 @@ impl<S: Service> StateMachine for Replicated<S> {
         // Unlike a request, a state that was saved is not refused for its nesting.
         Ok(Replicated { service: rmp_serde::from_slice(service)?, records })
     }
+}
+
+pub(super) fn decode_request<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, Refusal> {
+    decode_value(bytes).map_err(|error| Refusal::Undecodable(error.to_string()))
 }
 
 /// Encodes an output or an answer.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::protocol::{Refusal, Write};
+use super::protocol::{Refusal, Write, WriteId};
 
 /// The bytes of results that are kept.
 const RESULT_BYTES_MAX: usize = 128 << 20;
@@ -71,6 +71,15 @@ impl Sessions {
         result
     }
 
+    /// The last write of each client that has results, and has not written after `position`.
+    pub(super) fn last_writes_until(&self, position: u64) -> impl Iterator<Item = WriteId> {
+        let idle = self.by_client.iter().filter(move |(_, own)| own.last_position <= position);
+
+        idle.filter_map(|(&client, session)| {
+            Some(WriteId { client, sequence: *session.results.last_key_value()?.0 })
+        })
+    }
+
     /// Beyond a limit, forgets clients down to three quarters of it, so that this is rare.
     pub(super) fn enforce_limits(&mut self, clients_max: usize) {
         if self.by_client.len() <= clients_max && self.result_bytes <= RESULT_BYTES_MAX {
@@ -106,7 +115,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::member::protocol::WriteId;
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]

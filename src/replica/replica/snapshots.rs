@@ -5,6 +5,7 @@
 //!   received:  Idle -> Decoding -> Installing Raft takes it, then the WAL     -> Idle
 //! ```
 
+use bytes::Bytes;
 use norn_raft::{Index, Snapshot};
 use norn_storage::Disk;
 
@@ -13,7 +14,7 @@ use crate::error::Error;
 use crate::event::Event;
 use crate::log_writer::FileWrite;
 use crate::options::Options;
-use crate::snapshot::job::{Decoded, FinishedJob, Job, Outcome, Work};
+use crate::snapshot::job::{Decoded, Job, Work};
 use crate::snapshot::receiver::Receiver;
 use crate::snapshot::sender::{Sender, Sizes};
 use crate::snapshot_files as files;
@@ -66,11 +67,16 @@ impl<M> Snapshots<M> {
 impl<M: StateMachine> Replica<M> {
     /// Whether the state is here, and is not about to be replaced.
     pub(crate) fn has_state(&self) -> bool {
-        !matches!(self.snapshots.phase, Phase::Encoding | Phase::Installing { .. })
+        self.state.is_some()
+            && !matches!(self.snapshots.phase, Phase::Decoding | Phase::Installing { .. })
     }
 
-    /// The next job, if one is due. Call it right after a poll.
-    pub(crate) fn take_job(&mut self) -> Option<Job<M>> {
+    /// The length of the newest snapshot's file.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        self.snapshots.sizes.file_bytes
+    }
+
+    pub(super) fn take_snapshot_job(&mut self) -> Option<Job<M>> {
         if !matches!(self.snapshots.phase, Phase::Idle) {
             return None;
         }
@@ -80,19 +86,18 @@ impl<M: StateMachine> Replica<M> {
             return Some(Job(Work::DecodeReceived));
         }
 
-        // Raft's applied index is that of the state only between two batches.
-        if !self.committed.is_empty() || !self.decide_on_snapshot() {
+        let index = self.raft.applied();
+        if self.state_index != index || !self.decide_on_snapshot() {
             return None;
         }
 
-        let index = self.raft.applied();
         let term = self.raft.term_at(index).expect("the log has the entries after its snapshot");
         let conf_state = self.raft.conf_state();
         let snapshot = Snapshot { index, term, conf_state, ..Snapshot::default() };
 
         self.snapshots.sender.on_snapshot_begun();
         self.snapshots.phase = Phase::Encoding;
-        Some(Job(Work::Encode { state: std::mem::take(&mut self.state), snapshot }))
+        Some(Job(Work::Encode { state: self.state.take()?, snapshot }))
     }
 
     /// Whether to take a snapshot now. It waits for followers that are catching up from the
@@ -129,23 +134,21 @@ impl<M: StateMachine> Replica<M> {
         true
     }
 
-    pub(crate) fn finish_job(&mut self, finished: FinishedJob<M>) -> Result<(), Error> {
-        match finished.0 {
-            Outcome::Encoded { state, snapshot, content } => {
-                self.state = state;
+    pub(super) fn save_snapshot(&mut self, snapshot: Snapshot, content: Bytes) {
+        let file_bytes = content.len() as u64;
 
-                let file_bytes = content.len() as u64;
-                self.log.write_file(FileWrite::OwnSnapshot, files::save(&snapshot, content));
-                self.snapshots.phase = Phase::Saving { snapshot, file_bytes };
-            }
-            Outcome::Decoded(Ok(decoded)) => self.offer_to_raft(decoded)?,
-            Outcome::Decoded(Err(Error::SnapshotFile(_))) => {
-                self.snapshots.receiver.report_corruption();
-                self.finish_receiving();
-            }
-            Outcome::Decoded(Err(error)) => return Err(error),
+        self.log.write_file(FileWrite::OwnSnapshot, files::save(&snapshot, content));
+        self.snapshots.phase = Phase::Saving { snapshot, file_bytes };
+    }
+
+    pub(super) fn on_decoded(&mut self, decoded: Result<Decoded<M>, Error>) -> Result<(), Error> {
+        if let Err(Error::SnapshotFile(_)) = decoded {
+            self.snapshots.receiver.report_corruption();
+            self.finish_receiving();
+            return Ok(());
         }
-        Ok(())
+
+        self.offer_to_raft(decoded?)
     }
 
     /// Raft ignores the snapshot if its leader is deposed, or if the log has reached it meanwhile.
@@ -193,7 +196,8 @@ impl<M: StateMachine> Replica<M> {
         };
 
         let index = snapshot.index;
-        self.state = state;
+        assert!(self.state.replace(state).is_some(), "no job runs during an installation");
+        self.state_index = index;
         self.raft.storage_mut().apply_snapshot(snapshot).expect("Raft takes only a newer snapshot");
 
         // The snapshot includes the entries that were still to be applied.

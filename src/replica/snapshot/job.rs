@@ -1,18 +1,22 @@
-//! The encoding and decoding of a whole state. Either may take seconds, so a host can run it on
+//! The work that calls the state machine. Any of it may take seconds, so a host can run it on
 //! another thread while the member goes on with heartbeats and appends.
 
 use bytes::Bytes;
-use norn_raft::Snapshot;
+use norn_raft::{Entry, Snapshot};
 use norn_storage::DiskRead;
 
 use crate::error::Error;
+use crate::event::Event;
 use crate::snapshot_files as files;
 use crate::state_machine::StateMachine;
 
-/// Work that takes time in proportion to the state.
-pub struct Job<M>(pub(crate) Work<M>);
+pub(crate) struct Job<M>(pub(crate) Work<M>);
 
 pub(crate) enum Work<M> {
+    Apply {
+        state: M,
+        commands: Vec<Entry>,
+    },
     /// The job has the member's state until it is finished. `snapshot` has no data yet.
     Encode {
         state: M,
@@ -22,9 +26,10 @@ pub(crate) enum Work<M> {
 }
 
 /// The result of a [`Job`].
-pub struct FinishedJob<M>(pub(crate) Outcome<M>);
+pub(crate) struct FinishedJob<M: StateMachine>(pub(crate) Outcome<M>);
 
-pub(crate) enum Outcome<M> {
+pub(crate) enum Outcome<M: StateMachine> {
+    Applied { state: M, events: Vec<Event<M::Output>> },
     Encoded { state: M, snapshot: Snapshot, content: Bytes },
     Decoded(Result<Decoded<M>, Error>),
 }
@@ -38,8 +43,17 @@ pub(crate) struct Decoded<M> {
 
 impl<M: StateMachine> Job<M> {
     /// Does the work, and blocks until it is done.
-    pub fn run(self, disk: &impl DiskRead) -> FinishedJob<M> {
+    pub(crate) fn run(self, disk: &impl DiskRead) -> FinishedJob<M> {
         FinishedJob(match self.0 {
+            Work::Apply { mut state, commands } => {
+                let apply = |Entry { index, data: command, .. }| {
+                    let output = state.apply(&command);
+                    Event::Applied { index, command, output }
+                };
+
+                let events = commands.into_iter().map(apply).collect();
+                Outcome::Applied { state, events }
+            }
             Work::Encode { state, snapshot } => {
                 let content = files::encode(Snapshot { data: state.save(), ..snapshot.clone() });
                 Outcome::Encoded { state, snapshot, content }

@@ -1,10 +1,10 @@
-//! What a member knows after a restart.
+//! What a member knows after a restart, and does after a change of the leader.
 
 use std::time::Duration;
 
 use norn_replica::member::{
-    Change, ClientSession, Identity, Member, Output, Peer, Reply, Request, Settings, decode_value,
-    encode_value,
+    Change, ClientSession, Identity, Input, Job, Member, Output, Peer, Reply, Request, Settings,
+    Stop, decode_value, encode_value,
 };
 use norn_replica::{NodeId, Service};
 use norn_storage::MemDisk;
@@ -25,41 +25,72 @@ impl Service for Clock {
     fn query(&self, (): ()) {}
 }
 
+const HEARTBEAT: Duration = Duration::from_millis(100);
+
+struct Machine {
+    member: Member<Clock, ()>,
+    disk: MemDisk,
+    inbox: Vec<Input<Clock, ()>>,
+    /// A query that never ends.
+    query: Option<Job<Clock>>,
+}
+
 #[derive(Default)]
 struct Group {
-    members: Vec<(Member<Clock, ()>, MemDisk)>,
+    machines: Vec<Machine>,
     now: Duration,
     replies: Vec<Reply>,
+    stops: Vec<Stop>,
 }
 
 impl Group {
     fn add(&mut self, identity: &Identity) {
         let mut disk = MemDisk::new();
-        let settings = Settings::new(identity.member.id.0);
+        let settings = Settings::new(identity.member.id.0, HEARTBEAT);
 
         let member = Member::create(&mut disk, identity, settings, self.now).unwrap();
-        self.members.push((member, disk));
+        self.machines.push(Machine { member, disk, inbox: Vec::new(), query: None });
+    }
+
+    fn restart(&mut self, at: usize) {
+        let Machine { member, disk, .. } = &mut self.machines[at];
+
+        *member = Member::open(disk, Settings::new(3, HEARTBEAT), self.now).unwrap();
+    }
+
+    /// Gives a member an input, and lets a second pass.
+    fn give(&mut self, at: usize, input: Input<Clock, ()>) {
+        self.machines[at].inbox.push(input);
+        self.run(1);
     }
 
     fn run(&mut self, seconds: u64) {
         for _ in 0..seconds * 100 {
             self.now += Duration::from_millis(10);
-            (0..self.members.len()).for_each(|at| self.poll(at));
+            (0..self.machines.len()).for_each(|at| self.take_turn(at));
         }
     }
 
-    fn poll(&mut self, at: usize) {
-        let (member, disk) = &mut self.members[at];
+    fn take_turn(&mut self, at: usize) {
+        let Machine { member, disk, inbox, query } = &mut self.machines[at];
         let from = member.identity().member.clone();
 
-        for output in member.poll(disk, self.now).unwrap() {
+        let outputs = member.turn(inbox.drain(..), disk, self.now).unwrap();
+        match member.take_job(|()| true) {
+            Some(job) if job.kind() == "query" => *query = Some(job),
+            Some(job) => inbox.push(Input::Finished(Box::new(job.run(disk, || false)))),
+            None => {}
+        }
+
+        for output in outputs {
             match output {
                 Output::Send(to, message) => {
-                    if let Some((receiver, _)) = self.members.get_mut(to.0 as usize - 1) {
-                        receiver.receive(&from, message).unwrap();
+                    if let Some(receiver) = self.machines.get_mut(to.0 as usize - 1) {
+                        receiver.inbox.push(Input::Message(from.clone(), message));
                     }
                 }
                 Output::Respond((), response) => self.replies.push(response.result.unwrap()),
+                Output::Stop(stop) => self.stops.push(stop),
                 _ => {}
             }
         }
@@ -74,27 +105,23 @@ fn group_of_two() -> Group {
     let mut group = Group::default();
     group.add(&first);
     group.run(1);
-    assert!(group.members[0].0.is_sole_founder());
 
-    group.members[0].0.request((), Request::Change(Change::Join(peer(2))));
-    group.run(1);
+    group.give(0, Input::Request((), Request::Change(Change::Join(peer(2)))));
     group.add(&Identity { member: peer(2), ..first });
     group
 }
 
-/// Another group that reaches a sole founder stops it for good.
+/// Another group that reaches a sole founder without data stops it for good.
 #[test]
 fn founder_does_not_count_as_alone_before_it_has_applied_its_log() {
     let mut group = group_of_two();
     group.run(2);
-
-    let (founder, disk) = &mut group.members[0];
-    *founder = Member::open(disk, Settings::new(3), group.now).unwrap();
+    group.restart(0);
 
     for _ in 0..5 {
-        assert!(!group.members[0].0.is_sole_founder());
-        group.run(1);
+        group.give(0, Input::OtherGroup("stranger".to_owned()));
     }
+    assert_eq!(group.stops, []);
 }
 
 #[test]
@@ -102,19 +129,32 @@ fn idle_time_counts_after_a_restart_of_the_next_leader() {
     let mut group = group_of_two();
     group.run(60);
 
-    let (second, disk) = &mut group.members[1];
-    *second = Member::open(disk, Settings::new(3), group.now).unwrap();
+    group.restart(1);
     group.run(1);
 
-    assert!(group.members[0].0.hand_over());
-    group.run(1);
-    assert!(group.members[1].0.raft().is_leader());
+    group.give(0, Input::Stop);
+    assert!(group.machines[1].member.raft().is_leader());
 
     let write = ClientSession::new(1).begin(encode_value(&()).unwrap().into());
-    group.members[1].0.request((), Request::Write(write));
-    group.run(1);
+    group.give(1, Input::Request((), Request::Write(write)));
 
     let Some(Reply::Value(value)) = group.replies.pop() else { panic!("the write has no output") };
     let time: Duration = decode_value(&value).unwrap();
     assert!((63..=64).contains(&time.as_secs()), "{time:?}");
+}
+
+#[test]
+fn member_that_is_elected_during_a_slow_query_hands_over() {
+    let mut group = group_of_two();
+    group.run(2);
+
+    group.give(1, Input::Request((), Request::Query(encode_value(&()).unwrap().into())));
+    group.give(0, Input::Stop);
+    group.restart(0);
+    assert!(group.machines[1].member.raft().is_leader());
+
+    let write = ClientSession::new(1).begin(encode_value(&()).unwrap().into());
+    group.give(0, Input::Request((), Request::Write(write)));
+
+    assert!(matches!(group.replies.pop(), Some(Reply::Value(_))));
 }

@@ -1,0 +1,114 @@
+//! How a client knows its group. Any of its addresses may have gone to another group's member.
+
+use std::collections::BTreeSet;
+
+/// What the member at an address has said about itself.
+#[derive(Clone, Debug)]
+pub struct Greeting {
+    /// The address that was dialled.
+    pub address: String,
+    pub group: u64,
+    /// The addresses of the group's members.
+    pub members: Vec<String>,
+    /// The addresses that the member was configured with. They include members that are yet to
+    /// join.
+    pub peers: Vec<String>,
+}
+
+/// The ID of a new group. Its upper half comes from the name, if the group has one.
+pub fn group_id(name: Option<&str>, random: u64) -> u64 {
+    name.map_or(random, |name| u64::from(crc32c::crc32c(name.as_bytes())) << 32 | random >> 32)
+}
+
+/// Whether the group with this ID was created with this name.
+pub fn has_name(group: u64, name: &str) -> bool {
+    group >> 32 == group_id(Some(name), 0) >> 32
+}
+
+/// The group that has a majority of the `given` addresses, whatever the others will say.
+pub fn find_majority(given: &[String], greetings: &[Greeting]) -> Option<u64> {
+    let mut groups = greetings.iter().map(|greeting| greeting.group);
+
+    groups.find(|group| 2 * count_addresses(given, greetings, *group) > given.len())
+}
+
+/// The group that is meant if none has a majority, and all other addresses have failed. `None` if
+/// that cannot be told. With `is_named`, all greetings come from groups with the client's name.
+pub fn find_sole_group(given: &[String], greetings: &[Greeting], is_named: bool) -> Option<u64> {
+    let groups: BTreeSet<u64> = greetings.iter().map(|greeting| greeting.group).collect();
+    let first = greetings.first().filter(|_| groups.len() == 1)?;
+
+    // The lists say nothing about each other if the client knows the members by other names.
+    let is_alias = !first.members.contains(&first.address);
+    let has_half = 2 * count_addresses(given, greetings, first.group) >= given.len();
+
+    // Without a list, a member cannot tell which addresses its group is going to have.
+    let may_be_growing = first.peers.is_empty()
+        && (has_half || first.members.iter().all(|member| given.contains(member)));
+
+    (is_named || may_be_growing || (is_alias && has_half)).then_some(first.group)
+}
+
+/// The given addresses at which the group has responded, or that it lists and no other has taken.
+fn count_addresses(given: &[String], greetings: &[Greeting], group: u64) -> usize {
+    let own = || greetings.iter().filter(|greeting| greeting.group == group);
+
+    let belongs =
+        |address: &&String| match greetings.iter().find(|greeting| greeting.address == **address) {
+            Some(greeting) => greeting.group == group,
+            None => own().any(|own| own.members.contains(address) || own.peers.contains(address)),
+        };
+    given.iter().filter(belongs).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn addresses(letters: &str) -> Vec<String> {
+        letters.chars().map(String::from).collect()
+    }
+
+    /// The members of a greeting are followed by a slash and its peers, if it has any.
+    fn choose(given: &str, greetings: &[(&str, u64, &str)]) -> Option<u64> {
+        let greeting = |&(address, group, lists): &(&str, u64, &str)| {
+            let (members, peers) = lists.split_once('/').unwrap_or((lists, ""));
+            let (members, peers) = (addresses(members), addresses(peers));
+
+            Greeting { address: address.to_owned(), group, members, peers }
+        };
+        let greetings: Vec<Greeting> = greetings.iter().map(greeting).collect();
+        let given = addresses(given);
+
+        find_majority(&given, &greetings).or_else(|| find_sole_group(&given, &greetings, false))
+    }
+
+    #[test]
+    fn stranger_at_one_address_is_not_chosen() {
+        assert_eq!(choose("abc", &[("a", 2, "ax"), ("b", 1, "abc")]), Some(1));
+        assert_eq!(choose("abc", &[("a", 2, "ax")]), None);
+        assert_eq!(choose("ab", &[("a", 2, "a"), ("b", 1, "ab")]), None);
+
+        for given in ["ab", "abc"] {
+            assert_eq!(choose(given, &[("a", 2, "a/a")]), None);
+        }
+        assert_eq!(choose("abc", &[("a", 2, "x/x")]), None);
+    }
+
+    #[test]
+    fn group_that_grows_or_has_other_names_is_chosen() {
+        assert_eq!(choose("abc", &[("a", 1, "a")]), Some(1));
+        assert_eq!(choose("abc", &[("a", 1, "a/abc")]), Some(1));
+        assert_eq!(choose("abc", &[("b", 1, "bxy/abc")]), Some(1));
+        assert_eq!(choose("ab", &[("a", 1, "xyz/xyz")]), Some(1));
+        assert_eq!(choose("a", &[("a", 1, "axy")]), Some(1));
+    }
+
+    #[test]
+    fn groups_of_one_name_have_different_ids() {
+        let ids = [1 << 40, 2 << 40].map(|random| group_id(Some("bank"), random));
+
+        assert_ne!(ids[0], ids[1]);
+        assert!(ids.iter().all(|id| has_name(*id, "bank") && !has_name(*id, "shop")));
+    }
+}
