@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use self::endpoints::Endpoints;
-use crate::config::address_list;
+use crate::config::{Target, address_list};
 use crate::error::{CallError, ConnectionError};
 use crate::input::{Input, Responder};
 use crate::tls::Tls;
@@ -54,6 +54,30 @@ struct Session {
     confirmed_at: Option<Instant>,
 }
 
+/// An attempt without a result.
+struct Failure {
+    error: CallError,
+    /// Whether every further attempt would fail in the same way.
+    is_final: bool,
+    /// Whether a member may have taken the request.
+    may_have_arrived: bool,
+}
+
+impl Failure {
+    fn unsent(error: CallError, is_final: bool) -> Failure {
+        Failure { error, is_final, may_have_arrived: false }
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
+        let is_final = !refusal.is_temporary();
+        let may_have_arrived = !matches!(refusal, Refusal::Overloaded(_));
+
+        Failure { error: refusal.into(), is_final, may_have_arrived }
+    }
+}
+
 impl<S> Clone for Client<S> {
     fn clone(&self) -> Client<S> {
         Client { shared: self.shared.clone(), ..*self }
@@ -64,16 +88,25 @@ impl<S: Service> Client<S> {
     /// A client of the group that has members at these addresses, each `HOST:PORT`. It connects at
     /// its first request, and learns the addresses of the other members.
     pub fn new(addresses: impl IntoIterator<Item = impl AsRef<str>>) -> Client<S> {
-        Client::remote(address_list(addresses), None)
+        Client::remote(Target { addresses: address_list(addresses), tls: None, name: None })
     }
 
     /// Like [`Client::new`], for a group that uses TLS.
     pub fn with_tls(addresses: impl IntoIterator<Item = impl AsRef<str>>, tls: Tls) -> Client<S> {
-        Client::remote(address_list(addresses), Some(tls))
+        Client::remote(Target { addresses: address_list(addresses), tls: Some(tls), name: None })
     }
 
-    pub(crate) fn remote(addresses: Vec<String>, tls: Option<Tls>) -> Client<S> {
-        Client::on(Route::Remote(Box::new(Endpoints::new(addresses, tls))))
+    /// A client that talks only to the group with this [name](crate::Config::group).
+    #[must_use]
+    pub fn group(self, name: impl Into<String>) -> Client<S> {
+        let Route::Remote(endpoints) = &self.shared.route else { return self };
+        let target = Target { name: Some(name.into()), ..endpoints.target.clone() };
+
+        Client::remote(target).with_timeout(self.timeout)
+    }
+
+    pub(crate) fn remote(target: Target) -> Client<S> {
+        Client::on(Route::Remote(Box::new(Endpoints::new(target))))
     }
 
     pub(crate) fn local(inputs: mpsc::Sender<Input>) -> Client<S> {
@@ -107,10 +140,16 @@ impl<S: Service> Client<S> {
             self.call(Request::Members, began_at).await?;
         }
 
-        let write = self.shared.session().writes.begin(command);
-        let _pending = PendingWrite { shared: &self.shared, id: write.id };
+        loop {
+            let write = self.shared.session().writes.begin(command.clone());
+            let _pending = PendingWrite { shared: &self.shared, id: write.id };
 
-        decode_reply(self.call(Request::Write(write), began_at).await?)
+            match self.count_attempts(Request::Write(write), began_at).await {
+                (Err(CallError::Refused(refusal)), attempts)
+                    if ClientSession::may_begin_again(&refusal, attempts) => {}
+                (reply, _) => return decode_reply(reply?),
+            }
+        }
     }
 
     /// Answers a query from a state that has every command which had completed before the call.
@@ -167,21 +206,47 @@ impl<S: Service> Client<S> {
     }
 
     async fn call(&self, request: Request, began_at: Instant) -> Result<Reply, CallError> {
+        self.count_attempts(request, began_at).await.0
+    }
+
+    /// Sends a request until it has a result. Also returns how often a member may have taken it.
+    async fn count_attempts(
+        &self,
+        request: Request,
+        began_at: Instant,
+    ) -> (Result<Reply, CallError>, u64) {
         let mut last = CallError::Refused(Refusal::Unavailable);
-        let has_effect = matches!(request, Request::Write(_) | Request::Change(_));
+        let mut attempts = 0;
+
+        let retry = async {
+            let mut backoff = BACKOFF_MIN;
+
+            loop {
+                let result = self.shared.attempt(&request).await;
+                attempts +=
+                    u64::from(!result.as_ref().is_err_and(|failure| !failure.may_have_arrived));
+
+                match result {
+                    Ok(reply) => return Ok(reply),
+                    Err(failure) if failure.is_final => return Err(failure.error),
+                    Err(failure) => last = failure.error,
+                }
+
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(BACKOFF_MAX);
+            }
+        };
 
         let remaining = self.timeout.saturating_sub(began_at.elapsed());
-        let result = tokio::time::timeout(remaining, self.shared.retry(request, &mut last)).await;
-
-        result.unwrap_or_else(|_| {
+        let result = tokio::time::timeout(remaining, retry).await.unwrap_or_else(|_| {
             let (timeout, last) = (self.timeout, last.into());
 
-            if has_effect {
-                Err(CallError::Timeout { timeout, last })
-            } else {
-                Err(CallError::Unavailable { timeout, last })
+            match request {
+                Request::Write(_) | Request::Change(_) => Err(CallError::Timeout { timeout, last }),
+                _ => Err(CallError::Unavailable { timeout, last }),
             }
-        })
+        });
+        (result, attempts)
     }
 }
 
@@ -190,50 +255,17 @@ impl Shared {
         self.session.lock().expect("no holder of this lock panics")
     }
 
-    /// Sends the request until it has a result. `last` is the error of the latest attempt.
-    async fn retry(&self, request: Request, last: &mut CallError) -> Result<Reply, CallError> {
-        let mut backoff = BACKOFF_MIN;
-        let mut permanent_failures = 0;
-
-        loop {
-            let error = match self.attempt(&request).await {
-                Ok(reply) => return Ok(reply),
-                Err(error) => error,
-            };
-
-            match (&error, &self.route) {
-                (CallError::Refused(refusal), _) if refusal.is_temporary() => {
-                    permanent_failures = 0;
-                }
-                (CallError::Connection { source, .. }, Route::Remote(endpoints)) => {
-                    permanent_failures =
-                        if source.is_permanent() { permanent_failures + 1 } else { 0 };
-
-                    if permanent_failures > endpoints.count() {
-                        return Err(error);
-                    }
-                }
-                _ => return Err(error),
-            }
-
-            if is_more_telling(&error, last) {
-                *last = error;
-            }
-
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
-        }
-    }
-
-    async fn attempt(&self, request: &Request) -> Result<Reply, CallError> {
+    async fn attempt(&self, request: &Request) -> Result<Reply, Failure> {
         let Response { position, result } = match &self.route {
             Route::Remote(endpoints) => endpoints.call(request).await?,
             Route::Local(inputs) => {
                 let (responder, response) = oneshot::channel();
                 let input = Input::Request(request.clone(), Responder::Local(responder));
+                let _ = inputs.send(input).await;
 
-                inputs.send(input).await.map_err(|_| CallError::Stopped)?;
-                response.await.map_err(|_| CallError::Stopped)?
+                let stopped =
+                    Failure { error: CallError::Stopped, is_final: true, may_have_arrived: true };
+                response.await.map_err(|_| stopped)?
             }
         };
 
@@ -249,16 +281,6 @@ impl Shared {
         }
         Ok(result?)
     }
-}
-
-/// A member that is down explains less than what another one has said.
-fn is_more_telling(error: &CallError, earlier: &CallError) -> bool {
-    let is_final = |error: &CallError| match error {
-        CallError::Connection { source, .. } => source.is_permanent(),
-        _ => false,
-    };
-
-    is_final(error) || !is_final(earlier)
 }
 
 /// Ends a write in its session, also if its future is dropped.

@@ -19,7 +19,9 @@ pub struct Config {
     pub(crate) address: String,
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) peers: Vec<String>,
+    pub(crate) group: Option<String>,
     pub(crate) tls: Option<Tls>,
+    pub(crate) may_be_insecure: bool,
     pub(crate) heartbeat: Duration,
     pub(crate) snapshot_entries: Option<u64>,
 }
@@ -34,7 +36,9 @@ impl Config {
             address: address.as_ref().trim().to_owned(),
             listen: None,
             peers: Vec::new(),
+            group: None,
             tls: None,
+            may_be_insecure: false,
             heartbeat: Duration::from_millis(100),
             snapshot_entries: None,
         }
@@ -47,6 +51,14 @@ impl Config {
         Config { peers: address_list(peers), ..self }
     }
 
+    /// The name with which the group is or was created. A member or a
+    /// [client](crate::Client::group) that has it talks to no group of another name, whatever has
+    /// taken the addresses.
+    #[must_use]
+    pub fn group(self, name: impl Into<String>) -> Config {
+        Config { group: Some(name.into()), ..self }
+    }
+
     /// Listens here instead of at the member's address, such as on `0.0.0.0:7001` in a container.
     #[must_use]
     pub fn listen(self, socket: SocketAddr) -> Config {
@@ -57,6 +69,13 @@ impl Config {
     #[must_use]
     pub fn tls(self, tls: Tls) -> Config {
         Config { tls: Some(tls), ..self }
+    }
+
+    /// Listens beyond loopback without [TLS](Config::tls). Whoever reaches the port can then read
+    /// and change the state, and join the group.
+    #[must_use]
+    pub fn insecure_without_tls(self) -> Config {
+        Config { may_be_insecure: true, ..self }
     }
 
     /// The time between two heartbeats, 100 ms by default. An election begins after 10 to 20 of
@@ -73,6 +92,17 @@ impl Config {
         Config { snapshot_entries: Some(entries), ..self }
     }
 
+    /// How this member finds the others.
+    pub(crate) fn target(&self) -> Target {
+        let others = self.peers.iter().filter(|peer| **peer != self.address);
+
+        Target {
+            addresses: others.cloned().collect(),
+            tls: self.tls.clone(),
+            name: self.group.clone(),
+        }
+    }
+
     pub(crate) fn validate(&self) -> Result<(), ServerError> {
         if !(HEARTBEAT_MIN..=HEARTBEAT_MAX).contains(&self.heartbeat) {
             return Err(ServerError::Heartbeat { min: HEARTBEAT_MIN, max: HEARTBEAT_MAX });
@@ -87,6 +117,14 @@ impl Config {
         }
         Ok(())
     }
+}
+
+/// How a client finds its group.
+#[derive(Clone)]
+pub(crate) struct Target {
+    pub(crate) addresses: Vec<String>,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) name: Option<String>,
 }
 
 /// Drops the spaces and the empty items that splitting a typed list leaves.

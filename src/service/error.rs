@@ -74,6 +74,23 @@ pub enum ServerError {
         /// The cause.
         source: io::Error,
     },
+    /// The member would be open to everybody on its network.
+    #[error(
+        "without TLS, whoever reaches {0} could read and change the state. Call Config::tls, listen \
+         on loopback, or call Config::insecure_without_tls"
+    )]
+    Unprotected(std::net::SocketAddr),
+    /// The directory's group was not created with the name in the configuration.
+    #[error(
+        "{}: this member's group was not created with the name {name:?}. Check the path and the name",
+        dir.display()
+    )]
+    OtherName {
+        /// The directory.
+        dir: PathBuf,
+        /// The name in the configuration.
+        name: String,
+    },
     /// A group exists already, so this member must not begin another one.
     #[error(
         "the member at {0} belongs to a group already. Join that group with an empty directory, \
@@ -146,6 +163,9 @@ pub enum CallError {
         /// The cause.
         source: ConnectionError,
     },
+    /// The client's addresses lead to several groups, or to one that has few of them.
+    #[error("cannot tell which group is meant: {0}. Correct the addresses, or name the group")]
+    UnknownGroup(String),
     /// The client has no address to connect to.
     #[error("no member's address was given")]
     NoAddress,
@@ -172,7 +192,8 @@ pub enum ConnectionError {
     Address,
     /// One side has rejected the other's certificate, or does not use TLS.
     #[error(
-        "TLS has failed: {0}. Both sides need a certificate of the same CA, and a member's must name its host"
+        "TLS has failed: {}. Both sides need a certificate of the same CA, and a member's must name its host",
+        explain(.0)
     )]
     Tls(rustls::Error),
     /// The other side has sent bytes that are no frame of this protocol.
@@ -192,6 +213,9 @@ pub enum ConnectionError {
     /// Another member of the group has the address now.
     #[error("a new member has this address")]
     OtherMember,
+    /// The other side claims to be the member at this address, but has a client's certificate.
+    #[error("the certificate of the member at {0} must name that host, and be valid for servers")]
+    NoMemberCertificate(String),
 }
 
 impl ConnectionError {
@@ -199,7 +223,7 @@ impl ConnectionError {
     pub(crate) fn is_permanent(&self) -> bool {
         use ConnectionError::*;
 
-        matches!(self, Address | Tls(_) | BadFrame | OtherGroup)
+        matches!(self, Address | Tls(_) | BadFrame | OtherGroup | NoMemberCertificate(_))
     }
 }
 
@@ -207,11 +231,33 @@ impl From<io::Error> for ConnectionError {
     fn from(error: io::Error) -> ConnectionError {
         match error.downcast::<rustls::Error>() {
             Ok(tls) => ConnectionError::Tls(tls),
-            // This is how the codec reports a length beyond its limit.
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => ConnectionError::BadFrame,
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => ConnectionError::Closed,
             Err(error) => ConnectionError::Io(error),
         }
     }
+}
+
+/// An error of TLS in words. rustls shows some of its verifier's only by their names.
+pub(crate) fn explain(error: &rustls::Error) -> String {
+    const REMEDIES: [(&str, &str); 3] = [
+        (
+            "UnsupportedCertVersion",
+            "a certificate has version 1. Issue it with an extension, such as extendedKeyUsage=clientAuth",
+        ),
+        (
+            "CaUsedAsEndEntity",
+            "a certificate is that of a CA, as a self-signed one usually is. Issue one with \
+             basicConstraints=CA:FALSE for each member and client",
+        ),
+        (
+            "UnsupportedCriticalExtension",
+            "a certificate has an unusual critical extension. Issue it without",
+        ),
+    ];
+
+    let text = error.to_string();
+    let remedy = REMEDIES.iter().find(|(name, _)| text.contains(name));
+    remedy.map_or(text, |(_, remedy)| (*remedy).to_owned())
 }
 
 /// A certificate or a key cannot be used.

@@ -5,6 +5,7 @@ mod event_loop;
 mod listener;
 mod peers;
 mod start;
+mod telemetry;
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -54,29 +55,16 @@ impl<S: Service> Server<S> {
     /// # Errors
     /// The directory has a member, or the group has not admitted this one within 30 seconds.
     pub async fn join(config: Config) -> Result<Server<S>, ServerError> {
-        let timeout = config.heartbeat * FIRST_CONTACT_HEARTBEATS;
-        let peers = config.peers.iter().filter(|peer| **peer != config.address);
-        let group = Client::<S>::remote(peers.cloned().collect(), config.tls.clone());
+        Server::start(config, Mode::Join).await
+    }
 
-        let server = Server::start(config, Mode::Join).await?;
-        let mut status = server.status.clone();
-
-        let contact = status.wait_for(|status| status.term > 0);
-        if tokio::time::timeout(timeout, contact).await.is_err() {
-            return Err(ServerError::NotReached(server.address));
-        }
-
-        // A large state may take any time, but only a group with a majority makes progress.
-        let promotion = async { status.wait_for(|status| status.is_voter).await.is_ok() };
-        let is_voter = tokio::select! {
-            is_voter = promotion => is_voter,
-            error = wait_for_outage(&group, timeout) => return Err(ServerError::JoinStalled(error)),
-        };
-
-        if is_voter {
-            return Ok(server);
-        }
-        Err(server.shutdown().await.expect_err("a member stops by itself only with an error"))
+    /// [Opens](Server::open) the member that the directory has, or else [joins](Server::join). A
+    /// deployment can call this at every start. It never creates a group.
+    ///
+    /// # Errors
+    /// As for those two. A damaged directory is an error, and is not taken for an empty one.
+    pub async fn open_or_join(config: Config) -> Result<Server<S>, ServerError> {
+        Server::start(config, Mode::OpenOrJoin).await
     }
 
     /// Starts the member that the directory has, after a shutdown or a crash.
@@ -89,12 +77,41 @@ impl<S: Service> Server<S> {
     }
 
     async fn start(config: Config, mode: Mode) -> Result<Server<S>, ServerError> {
-        let (event_loop, Handles { inputs, status, shutdown }) =
-            start::start::<S>(config, mode).await?;
+        let timeout = config.heartbeat * FIRST_CONTACT_HEARTBEATS;
+        let group = Client::remote(config.target());
+
+        let (event_loop, handles, has_joined) = start::start::<S>(config, mode).await?;
+        let Handles { inputs, status, shutdown } = handles;
         let address = status.borrow().address.clone();
 
         let task = tokio::spawn(event_loop.run());
-        Ok(Server { address, client: Client::local(inputs), status, shutdown, task })
+        let server = Server { address, client: Client::local(inputs), status, shutdown, task };
+        if has_joined { server.wait_for_promotion(&group, timeout).await } else { Ok(server) }
+    }
+
+    async fn wait_for_promotion(
+        self,
+        group: &Client<S>,
+        timeout: Duration,
+    ) -> Result<Server<S>, ServerError> {
+        let mut status = self.status.clone();
+
+        let contact = status.wait_for(|status| status.term > 0);
+        if tokio::time::timeout(timeout, contact).await.is_err() {
+            return Err(ServerError::NotReached(self.address));
+        }
+
+        // A large state may take any time, but only a group with a majority makes progress.
+        let promotion = async { status.wait_for(|status| status.is_voter).await.is_ok() };
+        let is_voter = tokio::select! {
+            is_voter = promotion => is_voter,
+            error = wait_for_outage(group, timeout) => return Err(ServerError::JoinStalled(error)),
+        };
+
+        if is_voter {
+            return Ok(self);
+        }
+        Err(self.shutdown().await.expect_err("a member stops by itself only with an error"))
     }
 
     /// The address at which the others reach this member.
@@ -123,7 +140,8 @@ impl<S: Service> Server<S> {
         self.client.query(query).await
     }
 
-    /// What this member knows. `applied` may be a heartbeat old.
+    /// What this member knows. The indexes may be a heartbeat old. Once the member has stopped, it
+    /// names no leader.
     pub fn status(&self) -> Status {
         self.status.borrow().clone()
     }

@@ -1,42 +1,49 @@
-//! Connections. A frame is a length, a value in postcard's encoding, and that value's CRC-32C.
+//! Connections.
 //!
 //! The side that connects sends a [`Hello`], and gets a [`Welcome`]. A member then sends
 //! `PeerMessage`s, and gets none back. A client sends numbered requests, and gets the responses
 //! with their numbers, in any order.
 
+pub(crate) mod frames;
+pub(crate) mod responses;
+
+use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{Stream, StreamExt as _};
 use norn_replica::NodeId;
 use norn_replica::member::{Peer, RESPONSE_BYTES_MAX};
-use rustls::pki_types::ServerName;
-use serde::de::DeserializeOwned;
+use rustls::pki_types::{CertificateDer, ServerName};
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
+use self::frames::{Reader, Socket, Writer};
 use crate::config::split_address;
 use crate::error::ConnectionError;
 use crate::tls::Tls;
 
 /// The longest response, with room for what surrounds it.
-const FRAME_BYTES_MAX: usize = RESPONSE_BYTES_MAX + 4096;
+pub(crate) const FRAME_BYTES_MAX: usize = RESPONSE_BYTES_MAX + 4096;
 /// The limit until the other side has shown that it speaks this protocol.
 const GREETING_BYTES_MAX: usize = 8192;
-/// Bytes of frames that are collected for one write to the socket.
-const WRITE_BUFFER_BYTES: usize = 256 << 10;
-/// The time for connecting, TLS and the greetings together.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for connecting to one IP address, and then that for TLS and the greetings. A lookup has
+/// the timeouts of the system's resolver.
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time after which the next address is tried beside one that has not responded.
+const STAGGER: Duration = Duration::from_millis(250);
 /// The time after which a host that acknowledges nothing counts as gone.
 const DEAD_HOST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
-
-pub(crate) type Connection = Framed<Box<dyn Socket>, LengthDelimitedCodec>;
+pub(crate) struct Connection {
+    pub(crate) reader: Reader,
+    pub(crate) writer: Writer,
+    /// The chain of the side that has connected. Empty without TLS, and on that side.
+    pub(crate) certificates: Vec<CertificateDer<'static>>,
+}
 
 /// A later version of the protocol adds variants.
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,42 +58,18 @@ pub(crate) struct Welcome {
     pub(crate) member: NodeId,
     /// The addresses of all members.
     pub(crate) addresses: Vec<String>,
-    /// The time within which the member responds to a request.
+    /// The time after which the member refuses a request that makes no progress.
     pub(crate) request_timeout: Duration,
+    /// The addresses in its configuration. They follow the welcome, where 0.6.0 ignores them.
+    #[serde(skip)]
+    pub(crate) peers: Vec<String>,
 }
 
-pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    let mut frame = postcard::to_vec(value).expect("plain data is encodable");
-
-    frame.extend(crc32c::crc32c(&frame).to_le_bytes());
-    frame.into()
-}
-
-/// The next value, and the length of its frame.
-pub(crate) async fn receive<T: DeserializeOwned>(
-    frames: &mut (impl Stream<Item = std::io::Result<bytes::BytesMut>> + Unpin),
-) -> Result<(T, usize), ConnectionError> {
-    let frame = frames.next().await.ok_or(ConnectionError::Closed)??;
-
-    let (body, crc) = frame.split_last_chunk().ok_or(ConnectionError::BadFrame)?;
-    if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
-        return Err(ConnectionError::BadFrame);
+impl Welcome {
+    /// The silence after which a client leaves this member: an election timeout, or a second.
+    pub(crate) fn silence_max(&self) -> Duration {
+        (self.request_timeout / 5 * 2).max(Duration::from_secs(1))
     }
-
-    let value = postcard::from_bytes(body).map_err(|_| ConnectionError::BadFrame)?;
-    Ok((value, frame.len()))
-}
-
-/// Sends frames with as few system calls as the buffer allows.
-pub(crate) async fn send_all(
-    sink: &mut (impl Sink<Bytes, Error = std::io::Error> + Unpin),
-    frames: impl Iterator<Item = Bytes>,
-) -> Result<(), ConnectionError> {
-    for frame in frames {
-        sink.feed(frame).await?;
-    }
-
-    Ok(sink.flush().await?)
 }
 
 pub(crate) async fn connect(
@@ -94,23 +77,24 @@ pub(crate) async fn connect(
     tls: Option<&Tls>,
     hello: &Hello,
 ) -> Result<(Connection, Welcome), ConnectionError> {
-    within_handshake_timeout(async {
-        let (host, port) = split_address(address).ok_or(ConnectionError::Address)?;
-        let name = ServerName::try_from(host.to_owned()).map_err(|_| ConnectionError::Address)?;
+    let (host, port) = split_address(address).ok_or(ConnectionError::Address)?;
+    let name = ServerName::try_from(host.to_owned()).map_err(|_| ConnectionError::Address)?;
+    let socket = tune(dial(host, port).await?)?;
 
-        let socket = tune(TcpStream::connect((host, port)).await?)?;
-        let mut connection = match tls {
-            None => framed(socket),
+    within_step_timeout(async {
+        let socket: Box<dyn Socket> = match tls {
+            None => Box::new(socket),
             Some(tls) => {
-                framed(TlsConnector::from(tls.client.clone()).connect(name, socket).await?)
+                let connector = TlsConnector::from(tls.current().await.client.clone());
+                Box::new(connector.connect(name, socket).await?)
             }
         };
 
-        connection.send(encode(hello)).await?;
-        let (welcome, _) = receive(&mut connection).await?;
+        let (connection, body) = greet(socket, Vec::new(), hello).await?;
+        let (welcome, rest) = frames::decode::<Welcome>(&body)?;
 
-        connection.codec_mut().set_max_frame_length(FRAME_BYTES_MAX);
-        Ok((connection, welcome))
+        let peers = postcard::from_bytes(rest).unwrap_or_default();
+        Ok((connection, Welcome { peers, ..welcome }))
     })
     .await
 }
@@ -120,38 +104,78 @@ pub(crate) async fn accept(
     tls: Option<&Tls>,
     welcome: &Welcome,
 ) -> Result<(Connection, Hello), ConnectionError> {
-    within_handshake_timeout(async {
-        let socket = tune(socket)?;
-        let mut connection = match tls {
-            None => framed(socket),
-            Some(tls) => framed(TlsAcceptor::from(tls.server.clone()).accept(socket).await?),
-        };
+    let socket = tune(socket)?;
+    let welcome = &(welcome, &welcome.peers);
 
-        // The welcome goes first, so that a client with TLS learns that this side has none.
-        connection.send(encode(welcome)).await?;
-        let (hello, _) = receive(&mut connection).await?;
+    // The welcome does not wait for the hello, so that a client with TLS learns that this side has
+    // none.
+    let (connection, body) = within_step_timeout(async {
+        let Some(tls) = tls else { return greet(Box::new(socket), Vec::new(), welcome).await };
 
-        connection.codec_mut().set_max_frame_length(FRAME_BYTES_MAX);
-        Ok((connection, hello))
+        let socket = TlsAcceptor::from(tls.current().await.server.clone()).accept(socket).await?;
+        let certificates = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+        greet(Box::new(socket), certificates, welcome).await
     })
-    .await
+    .await?;
+
+    Ok((connection, frames::decode(&body)?.0))
 }
 
-async fn within_handshake_timeout<T>(
-    handshake: impl Future<Output = Result<T, ConnectionError>>,
+/// Sends a greeting, and returns the body of the other side's.
+async fn greet(
+    socket: Box<dyn Socket>,
+    certificates: Vec<CertificateDer<'static>>,
+    own: &impl Serialize,
+) -> Result<(Connection, Vec<u8>), ConnectionError> {
+    let (mut reader, mut writer) = frames::split(socket);
+    writer.send(frames::encode(own)).await?;
+
+    let len = reader.length(GREETING_BYTES_MAX).await?;
+    let theirs = reader.read(len, || {}).await?;
+
+    Ok((Connection { reader, writer, certificates }, theirs))
+}
+
+/// Connects to the first of a host's IP addresses that responds.
+async fn dial(host: &str, port: u16) -> Result<TcpStream, ConnectionError> {
+    let addresses = tokio::net::lookup_host((host, port)).await?;
+    let attempts = addresses
+        .map(|address| within_step_timeout(async move { Ok(TcpStream::connect(address).await?) }));
+
+    let mut results = pin!(staggered(attempts.collect()));
+    let mut last = Err(io::Error::from(io::ErrorKind::AddrNotAvailable).into());
+
+    while last.is_err()
+        && let Some(result) = results.next().await
+    {
+        last = result;
+    }
+    last
+}
+
+/// The results of attempts, as they end. Each attempt begins once another result is asked for, or
+/// the earlier ones take long.
+pub(crate) fn staggered<F: Future>(attempts: Vec<F>) -> impl Stream<Item = F::Output> {
+    let state = (attempts.into_iter(), FuturesUnordered::new());
+
+    stream::unfold(state, |(mut waiting, mut running)| async move {
+        loop {
+            running.extend(waiting.next());
+
+            if let Ok(result) = timeout(STAGGER, running.next()).await {
+                return Some((result?, (waiting, running)));
+            }
+        }
+    })
+}
+
+async fn within_step_timeout<T>(
+    step: impl Future<Output = Result<T, ConnectionError>>,
 ) -> Result<T, ConnectionError> {
-    tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| ConnectionError::Silent)?
+    timeout(STEP_TIMEOUT, step).await.map_err(|_| ConnectionError::Silent)?
 }
 
-fn framed(socket: impl Socket + 'static) -> Connection {
-    let codec = LengthDelimitedCodec::builder().max_frame_length(GREETING_BYTES_MAX).new_codec();
-    let mut connection = Framed::new(Box::new(socket) as Box<dyn Socket>, codec);
-
-    connection.set_backpressure_boundary(WRITE_BUFFER_BYTES);
-    connection
-}
-
-fn tune(socket: TcpStream) -> std::io::Result<TcpStream> {
+fn tune(socket: TcpStream) -> io::Result<TcpStream> {
     socket.set_nodelay(true)?;
 
     let options = socket2::SockRef::from(&socket);

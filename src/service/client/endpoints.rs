@@ -1,92 +1,167 @@
 //! Chooses the member that a client talks to. It stays with one until that fails.
 
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures_util::StreamExt as _;
+use norn_replica::member::greetings::{self, Greeting};
 use norn_replica::member::{Reply, Request, Response};
 use tokio::sync::Mutex;
 
+use super::Failure;
 use super::multiplexer::Multiplexer;
+use crate::config::Target;
 use crate::error::{CallError, ConnectionError};
-use crate::tls::Tls;
-use crate::wire::{self, Hello};
+use crate::wire::{self, Connection, Hello, Welcome};
 
 pub(super) struct Endpoints {
-    given: Vec<String>,
-    tls: Option<Tls>,
+    pub(super) target: Target,
     state: Mutex<State>,
-    count: AtomicUsize,
 }
 
 #[derive(Default)]
 struct State {
     /// The members that were not given, as the group has last named them.
     learned: Vec<String>,
-    /// The group of the first member that has responded. The client never talks to another.
+    /// Once the client knows its group, it never talks to another.
     group: Option<u64>,
-    attempts: usize,
-    current: Option<Arc<Multiplexer>>,
+    /// The member of the last connection. It stays here after it has failed.
+    last: Option<Arc<Multiplexer>>,
+}
+
+struct Greeted {
+    address: String,
+    connection: Connection,
+    welcome: Welcome,
 }
 
 impl Endpoints {
-    pub(super) fn new(given: Vec<String>, tls: Option<Tls>) -> Endpoints {
-        Endpoints { count: given.len().into(), given, tls, state: Mutex::default() }
-    }
-
-    /// The number of known addresses.
-    pub(super) fn count(&self) -> usize {
-        self.count.load(Ordering::Relaxed)
+    pub(super) fn new(target: Target) -> Endpoints {
+        Endpoints { target, state: Mutex::default() }
     }
 
     /// One attempt. If it fails, the next one goes to another member.
-    pub(super) async fn call(&self, request: &Request) -> Result<Response, CallError> {
+    pub(super) async fn call(&self, request: &Request) -> Result<Response, Failure> {
         let member = self.connect().await?;
-        let response = member.call(request).await;
 
-        match response.as_ref().map(|response| &response.result) {
-            Ok(Ok(Reply::Status(status))) => {
-                let addresses = status.members.iter().map(|member| member.address.clone());
-                self.learn(&mut *self.state.lock().await, addresses.collect());
-            }
-            Ok(Ok(_)) => {}
-            Ok(Err(refusal)) if !refusal.is_temporary() => {}
-            Ok(Err(_)) | Err(_) => {
-                self.state.lock().await.current.take_if(|current| Arc::ptr_eq(current, &member));
-            }
+        let response = member.call(request).await.map_err(|source| Failure {
+            error: CallError::Connection { address: member.address.clone(), source },
+            is_final: false,
+            may_have_arrived: true,
+        })?;
+
+        if let Ok(Reply::Status(status)) = &response.result {
+            let addresses = status.members.iter().map(|member| member.address.clone());
+            self.learn(&mut *self.state.lock().await, addresses.collect());
         }
-
-        response.map_err(|source| CallError::Connection { address: member.address.clone(), source })
+        Ok(response)
     }
 
     /// All calls wait for one attempt to connect.
-    async fn connect(&self) -> Result<Arc<Multiplexer>, CallError> {
+    async fn connect(&self) -> Result<Arc<Multiplexer>, Failure> {
         let mut state = self.state.lock().await;
-        if let Some(current) = &state.current {
+        if let Some(current) = state.last.as_ref().filter(|last| last.is_usable()) {
             return Ok(current.clone());
         }
 
-        let mut addresses = self.given.iter().chain(&state.learned);
-        let position = state.attempts.checked_rem(self.count()).ok_or(CallError::NoAddress)?;
-        let address = addresses.nth(position).expect("the position is below the count").clone();
-        state.attempts += 1;
+        // The member that has failed is tried last.
+        let mut addresses = [&self.target.addresses[..], &state.learned].concat();
+        let failed = state.last.as_ref().map(|last| &last.address);
+        let first = addresses.iter().position(|own| Some(own) == failed).map_or(0, |at| at + 1);
+        addresses.rotate_left(first);
 
-        let failed = |source| CallError::Connection { address: address.clone(), source };
-        let (connection, welcome) =
-            wire::connect(&address, self.tls.as_ref(), &Hello::Client).await.map_err(failed)?;
+        let Greeted { address, connection, welcome } = self.greet(addresses, state.group).await?;
+        let member = Multiplexer::start(address, connection, welcome.silence_max());
 
-        if *state.group.get_or_insert(welcome.group) != welcome.group {
-            return Err(failed(ConnectionError::OtherGroup));
-        }
+        state.group = Some(welcome.group);
         self.learn(&mut state, welcome.addresses);
+        Ok(state.last.insert(Arc::new(member)).clone())
+    }
 
-        let member = Multiplexer::start(address, connection, welcome.request_timeout);
-        Ok(state.current.insert(Arc::new(member)).clone())
+    /// Greets members until one is known to be in the client's group.
+    async fn greet(&self, addresses: Vec<String>, known: Option<u64>) -> Result<Greeted, Failure> {
+        let given = &self.target.addresses;
+        let attempts = addresses.into_iter().map(|address| self.greet_one(address, known));
+        let mut results = pin!(wire::staggered(attempts.collect()));
+
+        let mut greeted: Vec<Greeted> = Vec::new();
+        let mut failures = Vec::new();
+        let mut group = None;
+
+        while group.is_none()
+            && let Some(result) = results.next().await
+        {
+            match result {
+                Ok(member) if known.is_some() => return Ok(member),
+                Ok(member) => greeted.push(member),
+                Err(failure) => failures.push(failure),
+            }
+            group = greetings::find_majority(given, &greetings_of(&greeted));
+        }
+
+        if greeted.is_empty() {
+            return Err(most_telling(failures));
+        }
+
+        let greetings = greetings_of(&greeted);
+        let is_named = self.target.name.is_some();
+        let group = group.or_else(|| greetings::find_sole_group(given, &greetings, is_named));
+
+        let chosen = greeted.into_iter().find(|member| Some(member.welcome.group) == group);
+        chosen.ok_or_else(|| Failure::unsent(describe_doubt(&greetings), false))
+    }
+
+    async fn greet_one(
+        &self,
+        address: String,
+        known: Option<u64>,
+    ) -> Result<Greeted, (String, ConnectionError)> {
+        let Target { tls, name, .. } = &self.target;
+        let is_own = |group: u64| {
+            known.is_none_or(|known| known == group)
+                && name.as_ref().is_none_or(|name| greetings::has_name(group, name))
+        };
+
+        match wire::connect(&address, tls.as_ref(), &Hello::Client).await {
+            Ok((connection, welcome)) if is_own(welcome.group) => {
+                Ok(Greeted { address, connection, welcome })
+            }
+            Ok(_) => Err((address, ConnectionError::OtherGroup)),
+            Err(error) => Err((address, error)),
+        }
     }
 
     fn learn(&self, state: &mut State, mut addresses: Vec<String>) {
-        addresses.retain(|address| !self.given.contains(address));
+        addresses.retain(|address| !self.target.addresses.contains(address));
 
-        self.count.store(self.given.len() + addresses.len(), Ordering::Relaxed);
         state.learned = addresses;
     }
+}
+
+fn greetings_of(greeted: &[Greeted]) -> Vec<Greeting> {
+    let greeting = |Greeted { address, welcome, .. }: &Greeted| Greeting {
+        address: address.clone(),
+        group: welcome.group,
+        members: welcome.addresses.clone(),
+        peers: welcome.peers.clone(),
+    };
+
+    greeted.iter().map(greeting).collect()
+}
+
+fn describe_doubt(greetings: &[Greeting]) -> CallError {
+    let describe = |greeting: &Greeting| {
+        format!("{} is in a group of {}", greeting.address, greeting.members.join(","))
+    };
+
+    CallError::UnknownGroup(greetings.iter().map(describe).collect::<Vec<_>>().join("; "))
+}
+
+/// A member that is down explains less than what another one has said.
+fn most_telling(failures: Vec<(String, ConnectionError)>) -> Failure {
+    let is_final = failures.iter().all(|(_, error)| error.is_permanent());
+    let failure = failures.into_iter().max_by_key(|(_, error)| error.is_permanent());
+
+    let connection = |(address, source)| CallError::Connection { address, source };
+    Failure::unsent(failure.map_or(CallError::NoAddress, connection), is_final)
 }

@@ -6,11 +6,12 @@ use std::error::Error;
 use std::process::ExitCode;
 
 use norn_service::{Client, Config, Server};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::ledger::{Command, Ledger};
 
 const USAGE: &str = "\
-usage: ledger MEMBERS create|join|open DIRECTORY ADDRESS
+usage: ledger MEMBERS create|join|open|start DIRECTORY ADDRESS
        ledger MEMBERS deposit ACCOUNT AMOUNT
        ledger MEMBERS transfer FROM TO AMOUNT
        ledger MEMBERS balance ACCOUNT
@@ -35,7 +36,7 @@ async fn run(arguments: &[&str]) -> Result<(), Box<dyn Error>> {
     let client = Client::<Ledger>::new(members.split(','));
 
     match *words {
-        [mode @ ("create" | "join" | "open"), dir, address] => {
+        [mode @ ("create" | "join" | "open" | "start"), dir, address] => {
             serve(mode, Config::new(dir, address).peers(members.split(','))).await?;
         }
         ["deposit", account, amount] => {
@@ -70,11 +71,21 @@ async fn serve(mode: &str, config: Config) -> Result<(), Box<dyn Error>> {
     let server = match mode {
         "create" => Server::<Ledger>::create(config).await?,
         "join" => Server::join(config).await?,
-        _ => Server::open(config).await?,
+        "open" => Server::open(config).await?,
+        _ => Server::open_or_join(config).await?,
     };
-    println!("serving at {}", server.address());
 
-    Ok(server.run_until(tokio::signal::ctrl_c()).await?)
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let stop = async {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    };
+
+    println!("serving at {}", server.address());
+    Ok(server.run_until(stop).await?)
 }
 
 fn parse_amount(text: &str) -> Result<u64, Box<dyn Error>> {

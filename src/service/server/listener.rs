@@ -1,97 +1,146 @@
 //! Accepts connections, and passes what they send to the event loop. Any fault closes only the
 //! connection that has it.
 
-use std::sync::Arc;
+mod clients;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use norn_replica::Service;
-use norn_replica::member::{Identity, Member, Peer, Refusal, Reply, Request, Response, Status};
+use norn_replica::member::{Identity, LARGE_BYTES, Peer, Status};
+use rustix::process::{Resource, getrlimit};
+use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::Instrument as _;
 
+use crate::budget::Budget;
+use crate::config::{Config, split_address};
 use crate::error::ConnectionError;
-use crate::input::{Input, Responder, Ticket};
+use crate::input::Input;
 use crate::tls::Tls;
-use crate::wire::{self, Connection, Hello, Welcome};
+use crate::wire::{self, Connection, FRAME_BYTES_MAX, Hello, Welcome, frames};
 
 /// Clients beyond this are turned away, and go to another member.
 const CLIENTS_MAX: usize = 10_000;
-/// Connections beyond this are closed at once. The rest is for members and for handshakes.
-const CONNECTIONS_MAX: usize = CLIENTS_MAX + 1_000;
-/// Requests of one connection without a response. Beyond them, it is not read.
-const REQUESTS_PER_CONNECTION_MAX: usize = 1024;
-/// Bytes of all clients' requests and responses, and separately of the members' messages.
-const BUFFERED_BYTES_MAX: usize = 256 << 20;
-/// A client that does not read its responses for this long is disconnected.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Connections beside those of clients: those of members, and those that are greeted or refused.
+const OTHER_CONNECTIONS_MAX: usize = 128;
+/// Open files that are left for the log, the snapshots, the links to members, and the program.
+const RESERVED_FILES: usize = 192;
+/// The most of those that clients have which are turned away, and get time to read why.
+const LINGERING_CLIENTS_MAX: usize = 32;
+/// With the members, this many addresses fit into a greeting.
+const GREETED_PEERS_MAX: usize = 15;
+/// Bytes of the members' large messages. Clients have a budget of their own, so they cannot use it.
+const MEMBER_BYTES_MAX: usize = 64 << 20;
 /// The pause after a failed `accept`, such as when the process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// A cause that repeats is logged once in this time.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Listener {
     identity: Identity,
     request_timeout: Duration,
+    peers: Vec<String>,
     tls: Option<Tls>,
     inputs: mpsc::Sender<Input>,
     status: watch::Receiver<Status>,
+    clients_max: usize,
     clients: Semaphore,
-    client_bytes: Arc<Semaphore>,
+    lingering_clients: Semaphore,
     member_bytes: Arc<Semaphore>,
+    pub(super) budget: Budget,
+    /// Set whenever bytes of a large message move between this member and another.
+    pub(super) has_moved: Arc<AtomicBool>,
+    /// When the event loop has last had a tick. While it hangs, clients must not wait for it.
+    ticked_at: Mutex<Instant>,
+    last_warning: Mutex<Option<(String, Instant)>>,
 }
 
 impl Listener {
-    pub(super) fn new<S: Service>(
-        member: &Member<S, Responder>,
-        tls: Option<Tls>,
-        inputs: &mpsc::Sender<Input>,
-        status: &watch::Sender<Status>,
+    pub(super) fn new(
+        identity: Identity,
+        request_timeout: Duration,
+        config: &Config,
+        inputs: mpsc::Sender<Input>,
+        status: watch::Receiver<Status>,
     ) -> Listener {
+        let clients_max = clients_max(getrlimit(Resource::Nofile).current);
+
         Listener {
-            identity: member.identity().clone(),
-            request_timeout: member.request_timeout(),
-            tls,
-            inputs: inputs.clone(),
-            status: status.subscribe(),
-            clients: Semaphore::new(CLIENTS_MAX),
-            client_bytes: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
-            member_bytes: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
+            identity,
+            request_timeout,
+            peers: config.peers.iter().take(GREETED_PEERS_MAX).cloned().collect(),
+            tls: config.tls.clone(),
+            inputs,
+            status,
+            clients_max,
+            clients: Semaphore::new(clients_max),
+            lingering_clients: Semaphore::new(LINGERING_CLIENTS_MAX),
+            member_bytes: Arc::new(Semaphore::new(MEMBER_BYTES_MAX)),
+            budget: Budget::default(),
+            has_moved: Arc::default(),
+            ticked_at: Mutex::new(Instant::now()),
+            last_warning: Mutex::default(),
         }
+    }
+
+    pub(super) fn client_count(&self) -> usize {
+        self.clients_max - self.clients.available_permits()
+    }
+
+    pub(super) fn on_tick(&self) {
+        *self.ticked_at.lock().expect("no holder of this lock panics") = Instant::now();
     }
 
     pub(super) async fn run(self: Arc<Self>, socket: TcpListener) {
         let mut connections = JoinSet::new();
 
         loop {
-            let accepted = socket.accept().await;
+            // Further connections wait in the kernel, where they take no descriptor.
             while connections.try_join_next().is_some() {}
+            if connections.len() >= self.clients_max + OTHER_CONNECTIONS_MAX {
+                connections.join_next().await;
+            }
 
-            match accepted {
-                Ok((_, remote)) if connections.len() >= CONNECTIONS_MAX => {
-                    tracing::warn!(%remote, limit = CONNECTIONS_MAX, "too many connections");
-                }
-                Ok((stream, remote)) => {
-                    let listener = self.clone();
-                    let serve = async move {
-                        match listener.serve(stream).await {
-                            Err(error) if error.is_permanent() => {
-                                tracing::warn!(%remote, %error, "closed a connection");
-                            }
-                            Err(error) => {
-                                tracing::debug!(%remote, %error, "a connection has ended");
-                            }
-                            Ok(()) => {}
-                        }
-                    };
-                    connections.spawn(serve.in_current_span());
-                }
+            let (stream, remote) = match socket.accept().await {
+                Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
                 }
-            }
+            };
+
+            let listener = self.clone();
+            let serve = async move {
+                match listener.serve(stream).await {
+                    Err(error) if error.is_permanent() && listener.is_news(&error) => {
+                        tracing::warn!(%remote, %error, "closed a connection");
+                    }
+                    Err(error) => tracing::debug!(%remote, %error, "a connection has ended"),
+                    Ok(()) => {}
+                }
+            };
+            connections.spawn(serve.in_current_span());
         }
+    }
+
+    /// Whether a cause differs from the last one that was logged, or that is long ago.
+    fn is_news(&self, cause: &impl ToString) -> bool {
+        let cause = cause.to_string();
+        let mut last = self.last_warning.lock().expect("no holder of this lock panics");
+
+        let is_repeated =
+            |(own, at): &(String, Instant)| *own == cause && at.elapsed() < WARNING_INTERVAL;
+        if last.as_ref().is_some_and(is_repeated) {
+            return false;
+        }
+
+        *last = Some((cause, Instant::now()));
+        true
     }
 
     async fn serve(&self, stream: TcpStream) -> Result<(), ConnectionError> {
@@ -99,14 +148,26 @@ impl Listener {
         let (connection, hello) = wire::accept(stream, self.tls.as_ref(), &welcome).await?;
 
         match hello {
-            Hello::Client => self.serve_client(connection).await,
+            Hello::Client => self.serve_client(connection, welcome.silence_max()).await,
+            Hello::Member { from, .. }
+                if !self.may_be_member(&connection.certificates, &from.address) =>
+            {
+                Err(ConnectionError::NoMemberCertificate(from.address))
+            }
             Hello::Member { group, from, .. } if group != welcome.group => {
                 self.pass_on(Input::OtherGroup(from.address)).await?;
                 Err(ConnectionError::OtherGroup)
             }
             Hello::Member { to, .. } if to != welcome.member => Err(ConnectionError::OtherMember),
-            Hello::Member { from, .. } => self.serve_member(connection, Arc::new(from)).await,
+            Hello::Member { from, .. } => self.serve_member(connection, from).await,
         }
+    }
+
+    /// Whether the holder of these certificates could run a member at `address`.
+    fn may_be_member(&self, certificates: &[CertificateDer], address: &str) -> bool {
+        let host = split_address(address).map_or("", |(host, _)| host);
+
+        self.tls.as_ref().is_none_or(|tls| tls.is_valid_for_server(certificates, host))
     }
 
     fn welcome(&self) -> Welcome {
@@ -117,90 +178,50 @@ impl Listener {
             member: self.identity.member.id,
             addresses: status.members.iter().map(|member| member.address.clone()).collect(),
             request_timeout: self.request_timeout,
+            peers: self.peers.clone(),
         }
     }
 
     async fn serve_member(
         &self,
         mut connection: Connection,
-        from: Arc<Peer>,
+        from: Peer,
     ) -> Result<(), ConnectionError> {
         loop {
-            let (message, len) = wire::receive(&mut connection).await?;
-            let bytes = acquire(&self.member_bytes, len).await;
+            let len = connection.reader.length(FRAME_BYTES_MAX).await?;
+            let is_large = len >= LARGE_BYTES;
 
-            self.pass_on(Input::Message(from.clone(), message, bytes)).await?;
-        }
-    }
-
-    async fn serve_client(&self, connection: Connection) -> Result<(), ConnectionError> {
-        let Ok(_client) = self.clients.try_acquire() else {
-            tracing::warn!(limit = CLIENTS_MAX, "too many clients");
-            return Ok(());
-        };
-
-        let (mut sink, mut frames) = connection.split();
-        let (responses, mut queue) = mpsc::unbounded_channel();
-        let slots = Arc::new(Semaphore::new(REQUESTS_PER_CONNECTION_MAX));
-
-        let read_requests = async {
-            loop {
-                let slot = acquire(&slots, 1).await;
-                let ((number, request), len) = wire::receive::<(u64, Request)>(&mut frames).await?;
-
-                let bytes = acquire(&self.client_bytes, len).await;
-                let ticket = Ticket { number, _slot: slot, bytes };
-
-                let responder = Responder::Remote { responses: responses.clone(), ticket };
-                self.pass_on(Input::Request(request, responder)).await?;
+            let mut permit = None;
+            if is_large {
+                permit = self.member_bytes.clone().acquire_many_owned(len as u32).await.ok();
             }
-        };
 
-        let write_responses = async {
-            let mut batch: Vec<(Ticket, Response)> = Vec::new();
+            let on_progress = || _ = self.has_moved.fetch_or(is_large, Ordering::Relaxed);
+            let (message, _) = frames::decode(&connection.reader.read(len, on_progress).await?)?;
 
-            loop {
-                queue.recv_many(&mut batch, REQUESTS_PER_CONNECTION_MAX).await;
-
-                let encoded =
-                    batch.drain(..).map(|(ticket, body)| wire::encode(&(ticket.number, body)));
-                let sent = tokio::time::timeout(WRITE_TIMEOUT, wire::send_all(&mut sink, encoded));
-                sent.await.map_err(|_| ConnectionError::Silent)??;
-            }
-        };
-
-        tokio::select! {
-            result = read_requests => result,
-            result = write_responses => result,
+            self.pass_on(Input::Message(from.clone(), message, permit)).await?;
         }
     }
 
     async fn pass_on(&self, input: Input) -> Result<(), ConnectionError> {
         self.inputs.send(input).await.map_err(|_| ConnectionError::Closed)
     }
-
-    /// A result that does not fit into the buffers is dropped. The client then asks again.
-    pub(super) fn respond(&self, responder: Responder, mut response: Response) {
-        let (responses, mut ticket) = match responder {
-            Responder::Local(sender) => return drop(sender.send(response)),
-            Responder::Remote { responses, ticket } => (responses, ticket),
-        };
-
-        if let Ok(Reply::Value(value)) = &response.result
-            && let Some(missing) = value.len().checked_sub(ticket.bytes.num_permits())
-        {
-            match self.client_bytes.clone().try_acquire_many_owned(missing as u32) {
-                Ok(more) => ticket.bytes.merge(more),
-                Err(_) => response.result = Err(Refusal::Busy),
-            }
-        }
-
-        let _ = responses.send((ticket, response));
-    }
 }
 
-async fn acquire(semaphore: &Arc<Semaphore>, count: usize) -> OwnedSemaphorePermit {
-    let permits = semaphore.clone().acquire_many_owned(count as u32);
+/// The number of clients that leaves the member its files. `None` is no limit.
+fn clients_max(open_files: Option<u64>) -> usize {
+    let files = open_files.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+    let left = files.saturating_sub(OTHER_CONNECTIONS_MAX + RESERVED_FILES);
 
-    permits.await.expect("no semaphore is ever closed")
+    left.max(files / 8).min(CLIENTS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_are_limited_by_the_open_files() {
+        assert_eq!([Some(256), Some(1024), None].map(clients_max), [32, 704, CLIENTS_MAX]);
+    }
 }

@@ -1,19 +1,21 @@
-//! Sends messages to the other members, over one connection to each. Raft repeats what is lost, so
-//! a message is dropped if its member cannot be reached or its queue is full.
+//! Sends messages to the other members. Each gets two connections, so that heartbeats and votes
+//! never wait behind entries. Raft repeats what is lost, so a message is dropped if its member
+//! cannot be reached or its queue is full.
 
 use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use norn_replica::NodeId;
-use norn_replica::member::{Identity, PeerMessage};
+use norn_replica::member::{Identity, LARGE_BYTES, PeerMessage};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
 use crate::error::ConnectionError;
 use crate::tls::Tls;
-use crate::wire::{self, Connection, Hello};
+use crate::wire::{self, Connection, Hello, frames};
 
 const QUEUED_MESSAGES_MAX: usize = 1024;
 /// A link without a message for this long is closed, such as that to a member which was removed.
@@ -23,36 +25,56 @@ pub(super) struct Peers {
     identity: Identity,
     tls: Option<Tls>,
     retry_pause: Duration,
-    links: HashMap<NodeId, (mpsc::Sender<PeerMessage>, AbortOnDropHandle<()>)>,
+    has_moved: Arc<AtomicBool>,
+    /// By member, and by whether the link is for bulk messages.
+    links: HashMap<(NodeId, bool), (mpsc::Sender<PeerMessage>, AbortOnDropHandle<()>)>,
 }
 
 impl Peers {
-    pub(super) fn new(identity: &Identity, tls: Option<Tls>, retry_pause: Duration) -> Peers {
-        Peers { identity: identity.clone(), tls, retry_pause, links: HashMap::new() }
+    pub(super) fn new(
+        identity: &Identity,
+        tls: Option<Tls>,
+        retry_pause: Duration,
+        has_moved: Arc<AtomicBool>,
+    ) -> Peers {
+        Peers { identity: identity.clone(), tls, retry_pause, has_moved, links: HashMap::new() }
     }
 
     pub(super) fn send(&mut self, to: NodeId, address: &str, message: PeerMessage) {
-        if self.links.get(&to).is_none_or(|(queue, _)| queue.is_closed()) {
-            self.links.retain(|_, (queue, _)| !queue.is_closed());
-            self.open_link(to, address);
-        }
-
-        let _ = self.links[&to].0.try_send(message);
+        self.send_on((to, message.is_bulk()), address, message);
     }
 
-    fn open_link(&mut self, to: NodeId, address: &str) {
+    /// Keeps both links to a member open. An election must not depend on new connections, which
+    /// may have to wait behind those of many clients.
+    pub(super) fn keep_open(&mut self, to: NodeId, address: &str) {
+        for is_bulk in [false, true] {
+            self.send_on((to, is_bulk), address, PeerMessage::Probe);
+        }
+    }
+
+    fn send_on(&mut self, key: (NodeId, bool), address: &str, message: PeerMessage) {
+        if self.links.get(&key).is_none_or(|(queue, _)| queue.is_closed()) {
+            self.links.retain(|_, (queue, _)| !queue.is_closed());
+            self.open_link(key, address);
+        }
+
+        let _ = self.links[&key].0.try_send(message);
+    }
+
+    fn open_link(&mut self, key @ (to, _): (NodeId, bool), address: &str) {
         let (sender, queue) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let link = Link {
             identity: self.identity.clone(),
             to,
             address: address.to_owned(),
             tls: self.tls.clone(),
+            has_moved: self.has_moved.clone(),
             queue,
             messages: Vec::new(),
         };
 
         let task = tokio::spawn(link.run(self.retry_pause).in_current_span());
-        self.links.insert(to, (sender, AbortOnDropHandle::new(task)));
+        self.links.insert(key, (sender, AbortOnDropHandle::new(task)));
     }
 }
 
@@ -61,6 +83,7 @@ struct Link {
     to: NodeId,
     address: String,
     tls: Option<Tls>,
+    has_moved: Arc<AtomicBool>,
     queue: mpsc::Receiver<PeerMessage>,
     /// Messages that were taken from the queue, and are not sent yet.
     messages: Vec<PeerMessage>,
@@ -120,8 +143,12 @@ impl Link {
 
     async fn send_messages(&mut self, mut connection: Connection) -> Result<(), ConnectionError> {
         loop {
-            let encoded = self.messages.drain(..).map(|message| wire::encode(&message));
-            wire::send_all(&mut connection, encoded).await?;
+            self.messages.dedup_by(|message, earlier| message.repeats(earlier));
+
+            let encoded = self.messages.drain(..).map(|message| frames::encode(&message));
+            let on_progress =
+                |len| _ = self.has_moved.fetch_or(len >= LARGE_BYTES, Ordering::Relaxed);
+            connection.writer.send_all(encoded, on_progress).await?;
 
             tokio::select! {
                 has_messages = self.wait_for_messages() => if !has_messages {
@@ -129,7 +156,7 @@ impl Link {
                 },
                 // The other side sends nothing, so this is the end. Without noticing it now, the
                 // next message would be lost, which may be a vote.
-                _ = connection.next() => return Err(ConnectionError::Closed),
+                _ = connection.reader.length(0) => return Err(ConnectionError::Closed),
             }
         }
     }

@@ -1,8 +1,9 @@
-//! The three ways in which a member starts. Only `Open` continues under an ID that was in use.
+//! The ways in which a member starts. Only one that is opened goes on under an ID that was in use.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use norn_replica::member::greetings::{group_id, has_name};
 use norn_replica::member::{self, Change, Identity, Member, Peer, Settings};
 use norn_replica::{NodeId, Service};
 use tokio::net::TcpListener;
@@ -15,25 +16,34 @@ use crate::error::ServerError;
 use crate::wire::{self, Hello};
 
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(30);
+/// Connections that wait to be accepted. Beyond them, one more takes a second longer to connect.
+const BACKLOG: i32 = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
     Create,
     Join,
     Open,
+    OpenOrJoin,
 }
 
+/// Also returns whether the member has joined.
 pub(super) async fn start<S: Service>(
     mut config: Config,
     mode: Mode,
-) -> Result<(EventLoop<S>, Handles), ServerError> {
+) -> Result<(EventLoop<S>, Handles, bool), ServerError> {
     config.validate()?;
 
     let checked = config.clone();
     let (mut locked, stored) = run_blocking(move || open_directory(&checked, mode)).await?;
-    if let Some(stored) = stored {
-        config.address = stored;
-    }
+    let mode = match (stored, mode) {
+        (Some(stored), _) => {
+            config.address = stored;
+            Mode::Open
+        }
+        (None, Mode::Create) => Mode::Create,
+        (None, _) => Mode::Join,
+    };
 
     let listener = listen(&mut config).await?;
     let identity = tokio::select! {
@@ -41,8 +51,7 @@ pub(super) async fn start<S: Service>(
         never = turn_away(&listener) => match never {},
     };
 
-    let mut settings = Settings::new(rand::random());
-    settings.heartbeat = config.heartbeat;
+    let mut settings = Settings::new(rand::random(), config.heartbeat);
     if let Some(entries) = config.snapshot_entries {
         settings.replica.snapshot_entries = entries;
     }
@@ -60,7 +69,8 @@ pub(super) async fn start<S: Service>(
     })
     .await?;
 
-    Ok(EventLoop::new(member, disk, listener, config))
+    let (event_loop, handles) = EventLoop::new(member, disk, listener, config);
+    Ok((event_loop, handles, mode == Mode::Join))
 }
 
 /// Locks the directory, and checks that it suits the mode. Returns the address of its member.
@@ -73,9 +83,10 @@ fn open_directory(config: &Config, mode: Mode) -> Result<(LockedDir, Option<Stri
     }
 
     let locked = LockedDir::open(dir)?;
-    if mode != Mode::Open {
-        member::check_is_empty(&locked.files).map_err(|source| member_error(dir, source))?;
-        return Ok((locked, None));
+    match (mode, member::check_is_empty(&locked.files)) {
+        (Mode::Open, _) | (Mode::OpenOrJoin, Err(norn_replica::Error::MemberExists)) => {}
+        (_, Ok(())) => return Ok((locked, None)),
+        (_, Err(source)) => return Err(member_error(dir, source)),
     }
 
     let marker = dir.join(CONFLICT_FILE);
@@ -83,8 +94,12 @@ fn open_directory(config: &Config, mode: Mode) -> Result<(LockedDir, Option<Stri
         return Err(ServerError::Conflict(marker));
     }
 
-    let stored =
-        Identity::read(&locked.files).map_err(|source| member_error(dir, source))?.member.address;
+    let identity = Identity::read(&locked.files).map_err(|source| member_error(dir, source))?;
+    if let Some(name) = config.group.clone().filter(|name| !has_name(identity.group.id, name)) {
+        return Err(ServerError::OtherName { dir: dir.clone(), name });
+    }
+
+    let stored = identity.member.address;
     let with_any_port = split_address(&stored).map(|(host, _)| (host, 0));
 
     // A copy of the directory on another host would vote under the same ID.
@@ -100,9 +115,16 @@ async fn listen(config: &mut Config) -> Result<TcpListener, ServerError> {
     let failed = |source| ServerError::Listen { address: address.clone(), source };
 
     let listener = TcpListener::bind(&address).await.map_err(failed)?;
+    let socket = listener.local_addr().map_err(failed)?;
+    socket2::SockRef::from(&listener).listen(BACKLOG).map_err(failed)?;
+
+    let is_protected = config.tls.is_some() || socket.ip().to_canonical().is_loopback();
+    if !is_protected && !config.may_be_insecure {
+        return Err(ServerError::Unprotected(socket));
+    }
 
     if let Some(host) = config.address.strip_suffix(":0") {
-        config.address = format!("{host}:{}", listener.local_addr().map_err(failed)?.port());
+        config.address = format!("{host}:{}", socket.port());
     }
     Ok(listener)
 }
@@ -123,18 +145,16 @@ async fn new_identity<S: Service>(
     let id = NodeId(rand::random_range(1..u64::MAX / 2));
     let member = Peer { id, address: config.address.clone() };
 
-    let peers = config.peers.iter().filter(|peer| **peer != config.address);
-    let peers: Vec<String> = peers.cloned().collect();
-
     match mode {
         Mode::Open => Ok(None),
         Mode::Create => {
-            check_no_group(&peers, config).await?;
-            Ok(Some(Identity::of_new_group(member, rand::random())))
+            check_no_group(config).await?;
+
+            let group = group_id(config.group.as_deref(), rand::random());
+            Ok(Some(Identity::of_new_group(member, group)))
         }
-        Mode::Join => {
-            let client = Client::<S>::remote(peers, config.tls.clone());
-            let client = client.with_timeout(ADMISSION_TIMEOUT);
+        Mode::Join | Mode::OpenOrJoin => {
+            let client = Client::<S>::remote(config.target()).with_timeout(ADMISSION_TIMEOUT);
 
             let group = client.change(Change::Join(member.clone())).await;
             Ok(Some(Identity { member, group: group.map_err(ServerError::Join)? }))
@@ -143,7 +163,8 @@ async fn new_identity<S: Service>(
 }
 
 /// A first member that has lost its directory must not begin a second group beside its old one.
-async fn check_no_group(peers: &[String], config: &Config) -> Result<(), ServerError> {
+async fn check_no_group(config: &Config) -> Result<(), ServerError> {
+    let peers = config.target().addresses;
     let greetings =
         peers.iter().map(|peer| wire::connect(peer, config.tls.as_ref(), &Hello::Client));
     let welcomes = join_all(greetings).await;

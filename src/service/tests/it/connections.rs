@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::group::{Command, Hosts, Notes, TIMEOUT, error_text, within_timeout};
 
-fn frame(body: &[u8]) -> Vec<u8> {
+pub(crate) fn frame(body: &[u8]) -> Vec<u8> {
     let len = body.len() as u32 + 4;
 
     [&len.to_be_bytes(), body, &crc32c::crc32c(body).to_le_bytes()].concat()

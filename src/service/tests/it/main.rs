@@ -3,6 +3,8 @@
 mod calls;
 mod connections;
 mod group;
+mod identity;
+mod limits;
 mod members;
 mod stored_data;
 mod tls;
