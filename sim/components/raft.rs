@@ -22,8 +22,8 @@ use norn_raft::{
 
 use self::replica::Replica;
 use crate::checkers::invariants::disks::DurableStateCheck;
-use crate::checkers::monitors::raft::{Moment, RaftMonitors};
 use crate::workload::weighted_index;
+use norn_harness::monitors::{Moment, RaftMonitors};
 
 /// Together they take about a fifth of a seed's CPU time.
 pub(crate) const RUNS_PER_SEED: u64 = 32;

@@ -19,6 +19,7 @@ pub mod failure;
 pub mod failure_file;
 pub mod fault;
 pub mod fault_log;
+pub mod monitors;
 pub mod network;
 pub mod page;
 pub mod panics;

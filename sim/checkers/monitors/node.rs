@@ -31,8 +31,8 @@ use prost::Message as _;
 use self::calls::Call;
 use self::overlaps::Noticed;
 pub(crate) use self::overlaps::Overlaps;
-use super::raft::{Moment, RaftMonitors};
 use crate::run_plan::overlap::Interruption;
+use norn_harness::monitors::{Moment, RaftMonitors};
 
 struct Turn<'a> {
     node: &'a Node,

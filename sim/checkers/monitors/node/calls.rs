@@ -6,7 +6,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 use prost::Message;
 
-use crate::checkers::monitors::raft::Moment;
+use norn_harness::monitors::Moment;
 
 #[derive(Debug)]
 pub(super) struct Call {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 use norn_node::{NodeEvent, NodeInput, NodeOutput};
 use norn_raft::{Index, ProgressState, Term};

@@ -1,6 +1,7 @@
 //! A write ends at the member's request timeout, and does not time out before.
 //! docs/reference/guarantees.md, Availability.
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 
 use norn_node::{Error, Method};

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 
 use norn_storage::{DiskBatch, DiskOp, FileName};

@@ -1,6 +1,7 @@
 //! A copy of a segment does not wait for space, because only the collector can free any. It is
 //! retried once, with the space of the spare WAL segment. docs/internals/failover.md.
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 
 use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, FileName};

@@ -1,10 +1,11 @@
 //! Nothing waits for unrelated traffic: a leader that has nothing in flight has nothing overdue.
 //! docs/reference/guarantees.md, Availability.
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 
 use super::Turn;
-use crate::checkers::monitors::raft::Moment;
+use norn_harness::monitors::Moment;
 
 /// How long an idle leader may have overdue work: three times the interval of lease scans, and of
 /// the retries of a read index.

@@ -1,6 +1,7 @@
 //! A checkpoint does not shorten a lease. docs/reference/guarantees.md: a lease never expires
 //! early.
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 use norn_node::{Command, Time};
 use norn_raft::{Entry, Index, Message};

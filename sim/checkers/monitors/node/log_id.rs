@@ -1,6 +1,7 @@
 //! A snapshot keeps the ID of its log. A member that has lost the ID would accept the entries of a
 //! second log under the same member IDs. See `src/node/state/log_id.rs`.
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 use norn_raft::{Message, NodeId};
 

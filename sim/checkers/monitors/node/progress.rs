@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 use norn_node::StreamId;
 use norn_proto::etcdserverpb as pb;

@@ -1,6 +1,7 @@
 //! A member refuses the calls that it must refuse, and does not refuse a safe membership change.
 //! docs/reference/flags.md, and etcd's rules for learners.
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 use norn_node::{Error, Method, Node};
 use norn_proto::etcdserverpb as pb;

@@ -2,6 +2,7 @@
 //! and a new leader extends every lease by a whole one. docs/internals/failover.md has the
 //! argument.
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 use norn_node::{Method, Time};
 use norn_proto::etcdserverpb as pb;

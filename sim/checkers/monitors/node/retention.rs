@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 
 use norn_node::{AutoCompaction, Limits};
 
 use super::Turn;
-use crate::checkers::monitors::raft::Moment;
+use norn_harness::monitors::Moment;
 
 /// Multiples of `--snapshot-count` after which a checkpoint is overdue. A busy member may delay one
 /// by up to ten times that count.

@@ -1,9 +1,10 @@
 //! A member rejects its clients when it cannot apply, and only then. docs/internals/failover.md.
 
+use norn_harness::demand;
 use norn_harness::failure::CheckResult;
 
 use super::Turn;
-use crate::checkers::monitors::raft::Moment;
+use norn_harness::monitors::Moment;
 
 /// Election timeouts for which clients wait for a disk that is not full.
 const STALL_TIMEOUTS: u64 = 3;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use norn_harness::failure::CheckResult;
+use crate::failure::CheckResult;
 use norn_raft::MessageKind::{App, PreVote, PreVoteResp, Snap, Vote, VoteResp};
 use norn_raft::{MessageKind, NodeId, Term};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use norn_harness::failure::CheckResult;
+use crate::failure::CheckResult;
 use norn_raft::MessageKind::{App, AppResp, Snap};
 use norn_raft::{Index, Term};
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::failure::CheckResult;
 use bytes::Bytes;
-use norn_harness::failure::CheckResult;
 use norn_raft::MessageKind::{Heartbeat, HeartbeatResp, ReadIndex, ReadIndexResp};
 use norn_raft::{Index, Message, NodeId, Term};
 

@@ -1,5 +1,17 @@
 //! The monitors of one incarnation of a Raft node.
 
+/// Fails with `rule` unless the condition holds.
+#[macro_export]
+macro_rules! demand {
+    ($condition:expr, $rule:expr, $($detail:tt)*) => {
+        let holds: bool = $condition;
+        if !holds {
+            let detail = format!($($detail)*);
+            return Err($crate::failure::Failure::new($rule, detail));
+        }
+    };
+}
+
 mod acknowledgements;
 mod campaigns;
 mod leadership;
@@ -7,8 +19,8 @@ mod read_index;
 mod replication;
 mod votes;
 
-use norn_harness::difference::changed_fields;
-use norn_harness::failure::{CheckResult, Failure};
+use crate::difference::changed_fields;
+use crate::failure::{CheckResult, Failure};
 use norn_raft::quorum::Voters;
 use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode, Role, Status, Term};
 
@@ -17,7 +29,7 @@ const TICK_SLACK: u64 = 3;
 
 /// When a turn of a member took place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment {
+pub struct Moment {
     /// Counts the turns of this incarnation from 1.
     pub turn: u64,
     /// The member's own clock.
@@ -30,7 +42,7 @@ pub(crate) struct Moment {
 
 /// The messages that a node has received and sent in one turn.
 #[derive(Default)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     pub received: Vec<Message>,
     pub sent: Vec<Message>,
     /// Whether its host gave it a reason not to wait for the election timeout.
@@ -116,7 +128,7 @@ fn quorum_value<T: Ord + Copy + Default>(voters: &Voters, value: impl Fn(NodeId)
 }
 
 #[derive(Default)]
-pub(crate) struct RaftMonitors {
+pub struct RaftMonitors {
     pub traffic: Traffic,
     /// The last turn, and the state after it.
     at: Moment,
@@ -132,7 +144,7 @@ pub(crate) struct RaftMonitors {
 impl RaftMonitors {
     /// Checks a turn, whose messages are in `traffic`. Clears `traffic` if the turn passes.
     /// `committed` is the highest commit index of any member, and is raised to this member's.
-    pub(crate) fn check(
+    pub fn check(
         &mut self,
         raft: &RawNode,
         now_ms: u64,
@@ -169,17 +181,17 @@ impl RaftMonitors {
         Ok(())
     }
 
-    pub(crate) fn last_turn(&self) -> Moment {
+    pub fn last_turn(&self) -> Moment {
         self.at
     }
 
     /// The last moment at which, as a quorum has confirmed, no newer leader had been elected.
-    pub(super) fn confirmed(&self) -> Moment {
+    pub fn confirmed(&self) -> Moment {
         self.read_index.confirmed
     }
 
     /// Checks a read that arrived at `arrived`, and is now served from the state at `index`.
-    pub(crate) fn check_read(&self, arrived: Moment, index: Index) -> CheckResult {
+    pub fn check_read(&self, arrived: Moment, index: Index) -> CheckResult {
         self.read_index.check_read(arrived, index)
     }
 }

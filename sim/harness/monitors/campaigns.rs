@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use norn_harness::failure::CheckResult;
+use crate::failure::CheckResult;
 use norn_raft::MessageKind::{
     Heartbeat, HeartbeatResp, PreVote, PreVoteResp, TimeoutNow, Vote, VoteResp,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use norn_harness::failure::CheckResult;
+use crate::failure::CheckResult;
 use norn_raft::MessageKind::{AppResp, Heartbeat, HeartbeatResp};
 use norn_raft::NodeId;
 
