@@ -4,7 +4,7 @@
 //! A position is a number of batches. The order of the batches is the order in which the calls take
 //! effect, so linearizability needs no search.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use norn_harness::failure::{CheckResult, Failure};
@@ -38,6 +38,8 @@ pub(crate) struct Model<'a, S: Testable> {
     executed: Vec<Executed<S>>,
     /// Where each write is in `executed`.
     by_write: BTreeMap<WriteId, usize>,
+    /// The writes whose commands their clients have sent again as new ones.
+    ruled_out: BTreeSet<WriteId>,
 }
 
 struct Executed<S: Testable> {
@@ -55,6 +57,7 @@ impl<'a, S: Testable> Model<'a, S> {
             batches: Vec::new(),
             executed: Vec::new(),
             by_write: BTreeMap::new(),
+            ruled_out: BTreeSet::new(),
         }
     }
 
@@ -97,12 +100,29 @@ impl<'a, S: Testable> Model<'a, S> {
 
             if !is_skipped && !self.by_write.contains_key(&write.id) {
                 copy = Some(self.execute(write, batch.time, copy)?);
+                self.check_is_not_ruled_out(write)?;
             }
         }
 
         self.batches.push(encoded);
         self.states.push(copy.map_or_else(|| self.restored_state(), Ok)?);
         Ok(Some(batch))
+    }
+
+    /// Notes that a client takes a write for one that is never executed.
+    pub(crate) fn rule_out(&mut self, write: &Write) -> CheckResult {
+        self.ruled_out.insert(write.id);
+
+        self.check_is_not_ruled_out(write)
+    }
+
+    fn check_is_not_ruled_out(&self, write: &Write) -> CheckResult {
+        if self.ruled_out.contains(&write.id) && self.by_write.contains_key(&write.id) {
+            let command = decode_command::<S>(&write.command);
+            let detail = format!("{command:?} is executed, but its only attempt was refused");
+            return Err(Failure::new(EXACTLY_ONCE, detail));
+        }
+        Ok(())
     }
 
     /// Executes a command on the state and on a restored `copy` of it. Returns a new copy.

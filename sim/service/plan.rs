@@ -11,6 +11,8 @@ use norn_replica::member::Settings;
 pub(crate) const HEARTBEAT_US: u64 = 100_000;
 /// The machines that can ever be members.
 pub(crate) const MACHINES: usize = 7;
+/// A retention after which the results of clients expire while they still wait for them.
+const SHORT_RETENTION_TICKS: u64 = 12;
 
 /// A seed, and what shrinking has left of it.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -31,13 +33,16 @@ pub(crate) struct Plan {
     /// Everything takes this many times as long, so that a lease of minutes expires too.
     pub(crate) time_scale: u32,
     pub(crate) links: Links,
-    /// The usual times of a write to the disk, and of a snapshot's encoding.
+    /// The usual times of a write to the disk, of commands or queries, and of a snapshot's
+    /// encoding.
     pub(crate) disk_us: u64,
-    pub(crate) job_us: u64,
+    pub(crate) call_us: u64,
+    pub(crate) snapshot_us: u64,
     /// The share of starts during which the power fails, and of votes right after which it does.
     pub(crate) power_cut_permille: u64,
     pub(crate) settings: Settings,
     pub(crate) steps: Vec<Step>,
+    pub(crate) trial: Trial,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,9 +71,37 @@ pub(crate) enum Fault {
     Partition,
     Pause,
     DiskStall,
+    FullDisk,
+    SlowCall,
     ClockSkew,
-    Handover,
+    /// A member is asked to stop, as by SIGTERM.
+    Stop,
+    /// A member of another group takes this one for its peer, as after an address was reused.
+    Stranger,
 }
+
+/// One fault that a healthy group meets at the end of a run, so that its outcome is certain.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Trial {
+    HungDisk,
+    SlowCall,
+    /// The first entry takes seconds on each link.
+    NarrowLinks,
+    Stop,
+    MissingFiles,
+    RolledBackDirectory,
+    SilentClients,
+}
+
+const TRIALS: [Trial; 7] = [
+    Trial::HungDisk,
+    Trial::SlowCall,
+    Trial::NarrowLinks,
+    Trial::Stop,
+    Trial::MissingFiles,
+    Trial::RolledBackDirectory,
+    Trial::SilentClients,
+];
 
 /// A change of the members.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +112,7 @@ pub(crate) enum Operation {
     Wipe,
 }
 
-const DISTURBANCES: [Action; 13] = [
+const DISTURBANCES: [Action; 16] = [
     Action::Fault(Fault::Kill),
     Action::Fault(Fault::PowerLoss),
     Action::Fault(Fault::PowerLossInWrite),
@@ -88,8 +121,11 @@ const DISTURBANCES: [Action; 13] = [
     Action::Fault(Fault::Partition),
     Action::Fault(Fault::Pause),
     Action::Fault(Fault::DiskStall),
+    Action::Fault(Fault::FullDisk),
+    Action::Fault(Fault::SlowCall),
     Action::Fault(Fault::ClockSkew),
-    Action::Fault(Fault::Handover),
+    Action::Fault(Fault::Stop),
+    Action::Fault(Fault::Stranger),
     Action::Operate(Operation::Add),
     Action::Operate(Operation::Remove),
     Action::Operate(Operation::Wipe),
@@ -120,10 +156,12 @@ impl Plan {
             time_scale,
             links,
             disk_us: *rng.pick(&[200, 2_000, 20_000]),
-            job_us: *rng.pick(&[100, 10_000, 200_000]),
+            call_us: *rng.pick(&[10, 500, 20_000]),
+            snapshot_us: *rng.pick(&[100, 10_000, 200_000]),
             power_cut_permille: *rng.pick(&[0, 0, 200]),
             settings: draw_settings(&mut rng, time_scale),
             steps,
+            trial: *rng.pick(&TRIALS),
         }
     }
 
@@ -134,9 +172,17 @@ impl Plan {
         duplicate_permille + tail_permille + late_reply_permille == 0
     }
 
-    /// Whether the group has room for the sessions of all clients.
+    /// Whether the group has room for the sessions of all clients, and keeps them for a whole run.
     pub(crate) fn remembers_all_clients(&self) -> bool {
+        self.has_all_sessions() && !self.has_short_retention()
+    }
+
+    pub(crate) fn has_all_sessions(&self) -> bool {
         self.settings.clients_max >= self.clients
+    }
+
+    pub(crate) fn has_short_retention(&self) -> bool {
+        self.settings.retention_ticks == SHORT_RETENTION_TICKS
     }
 
     pub(crate) fn describe(&self) -> String {
@@ -171,9 +217,9 @@ fn draw_links(rng: &mut Rng) -> Links {
 
 /// The limits are tiny, so that a short run has many snapshots, segments and forgotten clients.
 fn draw_settings(rng: &mut Rng, time_scale: u32) -> Settings {
-    let mut settings = Settings::new(0);
+    let mut settings = Settings::new(0, Duration::from_micros(HEARTBEAT_US) * time_scale);
 
-    settings.heartbeat = Duration::from_micros(HEARTBEAT_US) * time_scale;
+    settings.retention_ticks = *rng.pick(&[SHORT_RETENTION_TICKS, 100_000]);
     settings.clients_max = *rng.pick(&[2, 100, 100, 100]);
     settings.replica.snapshot_entries = *rng.pick(&[2, 5, 12, 40, 10_000]);
     settings.replica.snapshot_chunk_bytes = *rng.pick(&[64, 512, 65_536]);

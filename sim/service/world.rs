@@ -1,12 +1,16 @@
 //! One run: the machines, the clients and the operator, on one queue of events.
 //!
-//! The steps of the plan come first. Then all faults end, and the group must recover.
+//! The steps of the plan come first. Then all faults end, and the group must recover. At last
+//! it meets one more fault, in a trial.
 
+mod background;
 mod clients;
 mod faults;
 mod group_time;
 mod machines;
+mod monitors;
 mod operator;
+mod trial;
 mod turns;
 
 use std::collections::BTreeMap;
@@ -18,7 +22,7 @@ use norn_harness::record::EventKind;
 use norn_harness::recording::{Recording, Setup};
 use norn_harness::rng::Rng;
 use norn_harness::trace::Trace;
-use norn_raft::{NodeId, Term};
+use norn_raft::{Index, NodeId, Term};
 use norn_replica::member::Response;
 use norn_storage::DiskQueue;
 
@@ -26,6 +30,7 @@ use self::clients::Clients;
 use self::group_time::GroupTime;
 use self::machines::{Input, Machine, Token};
 use self::operator::Operator;
+use self::trial::TrialState;
 use crate::model::Model;
 use crate::plan::{Action, HEARTBEAT_US, MACHINES, Plan, Step};
 use crate::workload::{Testable, Workload};
@@ -56,6 +61,9 @@ pub(crate) struct World<'a, S: Testable> {
     operator: Operator,
     group_time: GroupTime,
     leaders: BTreeMap<Term, NodeId>,
+    /// The highest index that any member has committed.
+    committed: Index,
+    trial: TrialState,
     phase: Phase,
 }
 
@@ -67,6 +75,7 @@ enum Phase {
         until_us: u64,
         writes: u64,
     },
+    Trial,
     Done,
 }
 
@@ -94,12 +103,18 @@ enum Event {
     PowerLoss {
         node: usize,
     },
+    Isolate {
+        node: usize,
+        for_us: u64,
+    },
     Mend,
     Retry(Token),
     Respond(Token, Response),
     Heal,
     /// The operator looks at the group, and the run ends if that has recovered.
     Inspect,
+    /// The trial goes on, or ends.
+    Trial,
 }
 
 impl<'a, S: Testable> World<'a, S> {
@@ -121,6 +136,8 @@ impl<'a, S: Testable> World<'a, S> {
             operator: Operator::default(),
             group_time: GroupTime::default(),
             leaders: BTreeMap::new(),
+            committed: Index::ZERO,
+            trial: TrialState::default(),
             phase: Phase::Faults,
             rng,
         }
@@ -165,6 +182,7 @@ impl<'a, S: Testable> World<'a, S> {
             Event::DiskDone { node, life, queue } => self.complete_write(node, life, queue),
             Event::JobDone { node, life } => self.complete_job(node, life),
             Event::PowerLoss { node } => self.crash(node, true, HEARTBEAT_US),
+            Event::Isolate { node, for_us } => self.isolate(node, for_us),
             Event::Mend => self.mend(),
             Event::Retry(token) => self.retry(token),
             Event::Respond(token, response) => self.on_response(token, response)?,
@@ -173,6 +191,7 @@ impl<'a, S: Testable> World<'a, S> {
                 self.heal();
             }
             Event::Inspect => self.inspect()?,
+            Event::Trial => self.continue_trial()?,
         }
         Ok(())
     }
@@ -204,8 +223,8 @@ impl<'a, S: Testable> World<'a, S> {
         }
 
         if writes == 2 {
-            self.phase = Phase::Done;
-            return self.group_time.check_last_advance();
+            self.group_time.check_last_advance()?;
+            return self.begin_trial();
         }
 
         self.phase = Phase::Recovery { until_us, writes: writes + 1 };

@@ -9,7 +9,7 @@ use norn_harness::record::{CallOutcome, EventKind};
 use norn_harness::rng::Rng;
 use norn_replica::Bytes;
 use norn_replica::member::{
-    Change, ClientSession, Refusal, Reply, Request, Response, WriteId, encode_value,
+    Change, ClientSession, Refusal, Reply, Request, Response, Write, WriteId, encode_value,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -72,14 +72,28 @@ impl<S: Testable> World<'_, S> {
         let command = (self.workload.commands)(&mut Random(rng.fork(0)), self.model.state());
         let client = rng.below(self.plan.clients as u64) as usize;
 
-        // A real client reads the position before its first write.
+        self.send_command(client, encode_request(&command)?, rng, &command);
+        Ok(())
+    }
+
+    fn send_command(&mut self, client: usize, command: Bytes, rng: Rng, shown: &impl Debug) {
         let session = &mut self.clients.sessions[client];
         session.observe(self.model.position());
 
-        let write = session.begin(encode_request(&command)?);
+        let write = session.begin(command);
         self.clients.by_write.insert(write.id, self.clients.calls.len());
 
-        self.begin_call(client, Request::Write(write), rng, &command);
+        self.begin_call(client, Request::Write(write), rng, shown);
+    }
+
+    /// Sends the command of a refused write as a new one, as the real client does.
+    fn begin_again(&mut self, op: usize, write: Write, position: u64) -> CheckResult {
+        self.model.rule_out(&write)?;
+        self.end_call(op, CallOutcome::Unknown, position, &Refusal::Forgotten);
+
+        let Call { client, rng, .. } = &mut self.clients.calls[op];
+        let (client, rng) = (*client, rng.fork(1));
+        self.send_command(client, write.command, rng, &format_args!("request {op} again"));
         Ok(())
     }
 
@@ -146,7 +160,12 @@ impl<S: Testable> World<'_, S> {
         }
     }
 
-    pub(super) fn send_response(&mut self, token: Token, response: Response) {
+    pub(super) fn send_response(&mut self, node: usize, token: Token, response: Response) {
+        // A result that ends a call is shown when it arrives.
+        if let Err(refusal) = &response.result {
+            self.log(node, || format!("refuses request {}: {refusal}", token.call));
+        }
+
         if self.phase != Phase::Faults || !self.rng.chance_permille(LOSS_PERMILLE) {
             let delay_us = self.network.delay();
             self.schedule(delay_us, Event::Respond(token, response));
@@ -166,9 +185,9 @@ impl<S: Testable> World<'_, S> {
 
     fn check_response(&mut self, token: Token, response: Response) -> CheckResult {
         let Response { position, result } = response;
-        let request = self.clients.calls[token.call].request.clone();
+        let Call { ref request, attempts, .. } = self.clients.calls[token.call];
 
-        match (request, result) {
+        match (request.clone(), result) {
             (Request::Write(write), Ok(Reply::Value(value))) => {
                 let output = self.model.check_output(&write, &value)?;
                 self.end_call(token.call, CallOutcome::Done, position, &output);
@@ -180,6 +199,12 @@ impl<S: Testable> World<'_, S> {
             (Request::Change(change), Ok(Reply::Changed(group))) => {
                 self.end_call(token.call, CallOutcome::Done, position, &());
                 self.on_changed(change, group)?;
+            }
+            (Request::Write(write), Err(refusal))
+                if ClientSession::may_begin_again(&refusal, attempts)
+                    && !self.plan.remembers_all_clients() =>
+            {
+                self.begin_again(token.call, write, position)?;
             }
             (_, Err(Refusal::Forgotten)) if !self.plan.remembers_all_clients() => {
                 self.end_call(token.call, CallOutcome::Unknown, position, &Refusal::Forgotten);

@@ -6,7 +6,7 @@ use norn_harness::record::EventKind;
 use norn_harness::rng::Rng;
 
 use super::machines::Input;
-use super::{Event, World};
+use super::{Event, Phase, World};
 use crate::plan::{Fault, HEARTBEAT_US};
 use crate::workload::Testable;
 
@@ -44,13 +44,25 @@ impl<S: Testable> World<'_, S> {
             Fault::FailedSync => {
                 self.record_fault(FaultKind::FailSync, Some(node), "is imminent");
                 self.machines[node].disk.fail_sync(rng.between(1, 6));
-                self.machines[node].has_failing_sync = true;
+                self.machines[node].has_failing_disk = true;
+            }
+            Fault::FullDisk => {
+                self.record_fault(FaultKind::Full, Some(node), "");
+
+                let machine = &mut self.machines[node];
+                machine.disk.limit_bytes(Some(machine.disk.used_bytes() + rng.below(2_000)));
+                machine.has_failing_disk = true;
             }
             Fault::Partition => self.partition(&mut rng, for_us),
             Fault::Pause => self.pause(node, for_us),
-            Fault::DiskStall => {
-                self.record_fault(FaultKind::Pause, Some(node), "in its disk");
-                self.machines[node].disk_stalled_until_us = self.now_us + for_us;
+            Fault::DiskStall => self.stall_disk(node, for_us),
+            Fault::SlowCall => {
+                self.slow_down_call(node, for_us);
+
+                // A snapshot may then arrive while committed entries still wait for the call.
+                if rng.chance_permille(500) {
+                    self.schedule(for_us / 4, Event::Isolate { node, for_us: for_us / 2 });
+                }
             }
             Fault::ClockSkew => {
                 let ppm = *rng.pick(&CLOCK_RATES_PPM);
@@ -58,23 +70,37 @@ impl<S: Testable> World<'_, S> {
                 self.record_fault(FaultKind::Drift, Some(node), &format!("{:+}%", ppm / 10_000));
                 self.set_clock_rate(node, ppm);
             }
-            Fault::Handover => {
-                let node = self.leader().unwrap_or(node);
-
-                self.record_fault(FaultKind::Transfer, Some(node), "");
-                self.deliver(node, Input::Handover);
+            Fault::Stop => self.request_stop(node),
+            Fault::Stranger => {
+                self.record_fault(FaultKind::Nonsense, Some(node), "and another group");
+                self.deliver(node, Input::Stranger);
             }
         }
     }
 
-    fn record_fault(&mut self, kind: FaultKind, node: Option<usize>, detail: &str) {
+    pub(super) fn stall_disk(&mut self, node: usize, for_us: u64) {
+        self.record_fault(FaultKind::Pause, Some(node), "in its disk");
+        self.machines[node].disk_stalled_until_us = self.now_us + for_us;
+    }
+
+    pub(super) fn slow_down_call(&mut self, node: usize, for_us: u64) {
+        self.record_fault(FaultKind::Pause, Some(node), "in its next command or query");
+        self.machines[node].slow_call_us = for_us;
+    }
+
+    pub(super) fn request_stop(&mut self, node: usize) {
+        self.record_fault(FaultKind::Transfer, Some(node), "before it stops");
+        self.deliver(node, Input::Stop);
+    }
+
+    pub(super) fn record_fault(&mut self, kind: FaultKind, node: Option<usize>, detail: &str) {
         let place = || node.map_or(String::new(), |node| format!("of n{} ", node + 1));
 
         self.record_with_detail(EventKind::Fault { kind, node }, || place() + detail);
     }
 
     /// The running member that leads the latest term.
-    fn leader(&self) -> Option<usize> {
+    pub(super) fn leader(&self) -> Option<usize> {
         let term_led_by = |node: usize| {
             let raft = self.machines[node].member()?.raft();
             raft.is_leader().then(|| (raft.term(), node))
@@ -87,6 +113,18 @@ impl<S: Testable> World<'_, S> {
         let used = self.running_nodes().chain(self.member_nodes()).max().unwrap_or_default() + 1;
         let links = Network::draw_partition(rng, used, self.leader());
 
+        self.cut(links, for_us);
+    }
+
+    pub(super) fn isolate(&mut self, node: usize, for_us: u64) {
+        if self.phase == Phase::Faults {
+            let others = self.running_nodes().filter(|other| *other != node);
+
+            self.cut(others.flat_map(|other| [(node, other), (other, node)]).collect(), for_us);
+        }
+    }
+
+    fn cut(&mut self, links: Vec<(usize, usize)>, for_us: u64) {
         self.record_fault(FaultKind::Partition, None, "");
         for (from, to) in &links {
             self.record(EventKind::Cut { from: *from, to: *to });
@@ -127,7 +165,9 @@ impl<S: Testable> World<'_, S> {
         for node in 0..self.machines.len() {
             let machine = &mut self.machines[node];
             machine.disk_stalled_until_us = 0;
+            machine.slow_call_us = 0;
             machine.disk.cancel_sync_failure();
+            machine.disk.limit_bytes(None);
             machine.disk.freeze_at_sync(u64::from(u32::MAX));
 
             if let Some(process) = &mut machine.process {

@@ -1,14 +1,16 @@
 //! The machines: their disks and clocks, and the start and the end of their processes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use norn_harness::clock::Clock;
 use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::monitors::{Moment, RaftMonitors};
 use norn_harness::record::EventKind;
 use norn_raft::{EntryKind, HardState, Index, NodeId, RawNode, Term};
 use norn_replica::Error;
 use norn_replica::member::{
-    FinishedJob, Identity, Job, Member, MemberStatus, Peer, PeerMessage, Replicated, Request,
+    FinishedJob, Identity, Job, Member, MemberStatus, Peer, PeerMessage, Request,
 };
 use norn_storage::{DiskQueue, MemDisk};
 
@@ -19,7 +21,7 @@ const NO_ERROR: &str = "A member stops only if its disk fails, or if it was remo
 const KEEPS_VOTES: &str = "A vote that was sent survives a power loss.";
 const KNOWS_CHANGES: &str = "A restarted member is at most one change of the members behind.";
 
-pub(super) struct Machine<S> {
+pub(super) struct Machine<S: Testable> {
     pub(super) role: Role,
     pub(super) process: Option<Process<S>>,
     /// The number of starts.
@@ -27,7 +29,10 @@ pub(super) struct Machine<S> {
     pub(super) down_since_us: u64,
     pub(super) disk: MemDisk,
     pub(super) disk_stalled_until_us: u64,
-    pub(super) has_failing_sync: bool,
+    /// Whether its disk is full, or fails a sync.
+    pub(super) has_failing_disk: bool,
+    /// The time that its next commands or queries take beyond the usual one.
+    pub(super) slow_call_us: u64,
     clock: Clock,
     /// The time at which the clock has shown its offset.
     clock_set_at_us: u64,
@@ -57,27 +62,34 @@ pub(super) enum Role {
     },
 }
 
-pub(super) struct Process<S> {
+pub(super) struct Process<S: Testable> {
     pub(super) member: Member<S, Token>,
     pub(super) inbox: Vec<Input>,
     pub(super) next_turn_us: Option<u64>,
     pub(super) paused_until_us: u64,
-    pub(super) job: Option<Job<Replicated<S>>>,
-    pub(super) finished_job: Option<FinishedJob<Replicated<S>>>,
+    pub(super) job: Option<Job<S>>,
+    pub(super) finished_job: Option<FinishedJob<S>>,
+    pub(super) monitors: RaftMonitors,
+    /// The turn in which each waiting query has arrived. `None` during that turn.
+    pub(super) queries: BTreeMap<Token, Option<Moment>>,
     /// The disk's queues whose first batch has its completion scheduled.
     pub(super) busy_queues: Vec<DiskQueue>,
     /// The position at which the state was last compared with the model's.
     pub(super) checked_position: Option<u64>,
+    /// The applied index when the members have changed, until that index moves. It moves only at
+    /// the end of a batch.
+    pub(super) members_changed_at: Option<Index>,
 }
 
 pub(super) enum Input {
     Message { id: u64, from: Peer, to: NodeId, message: Box<PeerMessage> },
     Request(Token, Request),
-    Handover,
+    Stop,
+    Stranger,
 }
 
 /// One attempt of a call.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Token {
     pub(super) call: usize,
     pub(super) attempt: u64,
@@ -102,7 +114,8 @@ impl<S: Testable> Machine<S> {
             down_since_us: 0,
             disk: MemDisk::new(),
             disk_stalled_until_us: 0,
-            has_failing_sync: false,
+            has_failing_disk: false,
+            slow_call_us: 0,
             clock: Clock { offset_ms: 0, ppm: 0 },
             clock_set_at_us: 0,
             known_members: Default::default(),
@@ -155,7 +168,7 @@ impl<S: Testable> World<'_, S> {
     }
 
     pub(super) fn position_of(&self, node: usize) -> Option<u64> {
-        Some(self.machines[node].member()?.service()?.1)
+        Some(self.machines[node].member()?.position())
     }
 
     pub(super) fn start(&mut self, node: usize) -> CheckResult {
@@ -227,8 +240,11 @@ impl<S: Testable> World<'_, S> {
             paused_until_us: 0,
             job: None,
             finished_job: None,
+            monitors: RaftMonitors::default(),
+            queries: BTreeMap::new(),
             busy_queues: Vec::new(),
             checked_position: None,
+            members_changed_at: None,
         });
 
         let life = machine.life;
@@ -248,7 +264,11 @@ impl<S: Testable> World<'_, S> {
             self.record(EventKind::End { node });
         } else if machine.disk.is_frozen() {
             self.crash(node, true, down_us);
-        } else if machine.has_failing_sync && matches!(error, Error::Disk(_) | Error::Wal(_)) {
+        } else if self.trial.expects_error(node, error) {
+            self.record_with_detail(EventKind::Failed { node }, || error.to_string());
+            self.phase = Phase::Done;
+            self.check_stays_stopped(node)?;
+        } else if machine.has_failing_disk && matches!(error, Error::Disk(_) | Error::Wal(_)) {
             self.record_with_detail(EventKind::Failed { node }, || error.to_string());
             self.crash(node, false, down_us);
         } else {
@@ -260,8 +280,9 @@ impl<S: Testable> World<'_, S> {
     /// Ends a process, and starts it again after `down_us`.
     pub(super) fn crash(&mut self, node: usize, power: bool, down_us: u64) {
         let machine = &mut self.machines[node];
-        machine.has_failing_sync = false;
+        machine.has_failing_disk = false;
         machine.disk.cancel_sync_failure();
+        machine.disk.limit_bytes(None);
 
         if machine.process.take().is_some() {
             machine.down_since_us = self.now_us;

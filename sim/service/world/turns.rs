@@ -4,8 +4,7 @@ use norn_harness::failure::{CheckResult, Failure};
 use norn_harness::record::{EventKind, NodeStatus, describe_message, details_of};
 use norn_raft::{Message, MessageKind, NodeId};
 use norn_replica::Error;
-use norn_replica::member::{Batch, Output, PeerMessage};
-use norn_storage::DiskQueue;
+use norn_replica::member::{self, Batch, Output, PeerMessage, Request, Stop};
 
 use super::group_time::BatchTimes;
 use super::machines::{Input, Process, Token, node_at};
@@ -13,6 +12,7 @@ use super::{Event, Phase, World};
 use crate::workload::Testable;
 
 const ONE_LEADER: &str = "A term has at most one leader.";
+const IGNORES_STRANGERS: &str = "Another group never stops a group that has data or peers.";
 
 /// The longest time for which inputs wait for a turn.
 const TURN_DELAY_US: u64 = 500;
@@ -29,7 +29,7 @@ impl<S: Testable> World<'_, S> {
                 return self.record(EventKind::Drop { id, is_cut: false });
             }
             Input::Message { id, .. } => self.record(EventKind::Arrive { id, to: node }),
-            Input::Request(..) | Input::Handover => {}
+            Input::Request(..) | Input::Stop | Input::Stranger => {}
         }
 
         if let Some(process) = &mut self.machines[node].process {
@@ -71,64 +71,99 @@ impl<S: Testable> World<'_, S> {
     fn poll(&mut self, node: usize) -> Result<Vec<Output<Token>>, Error> {
         let now = self.local_time(node);
         let machine = &mut self.machines[node];
-        let Process { member, inbox, finished_job, .. } =
+        let Process { member, inbox, finished_job, monitors, queries, .. } =
             machine.process.as_mut().expect("only a running member has a turn");
 
-        if let Some(finished) = finished_job.take() {
-            member.finish_job(finished)?;
-        }
+        let finished = finished_job.take().map(|job| member::Input::Finished(Box::new(job)));
+        let arrived = inbox.drain(..).map(|input| match input {
+            Input::Message { from, message, .. } => member::Input::Message(from, *message),
+            Input::Request(token, request) => member::Input::Request(token, request),
+            Input::Stop => member::Input::Stop,
+            Input::Stranger => member::Input::OtherGroup("stranger".to_owned()),
+        });
 
-        for input in inbox.drain(..) {
-            match input {
-                Input::Message { from, message, .. } => member.receive(&from, *message)?,
-                Input::Request(token, request) => member.request(token, request),
-                Input::Handover => drop(member.hand_over()),
+        let inputs = finished.into_iter().chain(arrived).inspect(|input| match input {
+            member::Input::Message(_, PeerMessage::Raft(message)) => {
+                monitors.traffic.received.push(message.clone());
             }
-        }
-
-        member.poll(&mut machine.disk, now)
+            member::Input::Request(token, Request::Query(_)) => _ = queries.insert(*token, None),
+            _ => {}
+        });
+        member.turn(inputs, &mut machine.disk, now)
     }
 
     fn finish_turn(&mut self, node: usize, outputs: Vec<Output<Token>>) -> CheckResult {
+        self.check_raft(node, &outputs)?;
+
+        let mut stop = None;
         for output in outputs {
-            self.handle_output(node, output)?;
+            match output {
+                Output::Stop(cause) => stop = Some(cause),
+                output => self.handle_output(node, output)?,
+            }
         }
         self.check_member(node)?;
 
-        let process = self.machines[node].process.as_mut().expect("the member has not failed");
-        let deadline = process.member.deadline();
-
-        if let Some(job) = process.member.take_job() {
-            process.job = Some(job);
-
-            let delay_us = self.rng.heavy_tailed(self.plan.job_us);
-            self.schedule(delay_us, Event::JobDone { node, life: self.machines[node].life });
+        if let Some(cause) = stop {
+            return self.on_stop(node, &cause);
         }
 
+        self.begin_job(node);
         self.schedule_writes(node);
+
+        let deadline = self.machines[node].member().expect("it has not failed").deadline();
         self.wake(node, self.time_of(node, deadline));
+        Ok(())
+    }
+
+    fn on_stop(&mut self, node: usize, cause: &Stop) -> CheckResult {
+        let member = self.machines[node].member().expect("the member has not failed");
+        let is_empty = self.model.position() == 0 && member.status().members.len() == 1;
+
+        match cause {
+            Stop::Requested => self.check_successor(node)?,
+            Stop::GroupExists(_) if is_empty => {}
+            Stop::GroupExists(_) => {
+                return Err(Failure::new(IGNORES_STRANGERS, format!("n{} stops", node + 1)));
+            }
+        }
+
+        let down_us = self.rng.heavy_tailed(300_000);
+        self.crash(node, false, down_us);
         Ok(())
     }
 
     fn handle_output(&mut self, node: usize, output: Output<Token>) -> CheckResult {
         match output {
             Output::Send(to, message) => self.send(node, to, message),
-            Output::Respond(token, response) => self.send_response(token, response),
+            Output::Respond(token, response) => self.send_response(node, token, response),
             Output::Applied { position, batch, results } => {
                 if let Some(batch) = self.model.on_applied(position, batch, &results)? {
+                    self.trial.on_batch(&batch);
                     self.check_time(&batch)?;
                 }
             }
-            Output::MembersChanged => self.on_members_changed(node)?,
+            Output::MembersChanged => {
+                let process = self.machines[node].process.as_mut().expect("it has not failed");
+                process.members_changed_at = Some(process.member.raft().applied());
+
+                self.on_members_changed(node)?;
+            }
             Output::SnapshotInstalled(index) => {
                 self.record(EventKind::Snapshot { node, index: index.0 });
             }
-            Output::TransferFailed(_, error) => {
-                self.record_with_detail(EventKind::Log { node }, || error.to_string());
-            }
-            Output::LeaderChanged => {}
+            Output::TransferFailed(_, error) => self.log(node, || error.to_string()),
+            Output::SnapshotSaved(index) => self.log(node, || format!("saved snapshot {index}")),
+            Output::DiskStalled(true) => self.log(node, || "its disk has stalled".to_owned()),
+            Output::DiskStalled(false) => self.log(node, || "its disk works again".to_owned()),
+            Output::HeldUpByJob => self.log(node, || "hands over for a slow job".to_owned()),
+            Output::LeaderChanged | Output::Stop(_) => {}
         }
         Ok(())
+    }
+
+    pub(super) fn log(&mut self, node: usize, text: impl FnOnce() -> String) {
+        self.record_with_detail(EventKind::Log { node }, text);
     }
 
     fn check_time(&mut self, batch: &Batch) -> CheckResult {
@@ -162,6 +197,10 @@ impl<S: Testable> World<'_, S> {
 
         if raft.is_leader() && *self.leaders.entry(raft.term()).or_insert(raft.id()) != raft.id() {
             return Err(Failure::new(ONE_LEADER, format!("term {} has two", raft.term())));
+        }
+
+        if process.members_changed_at.take_if(|at| *at < raft.applied()).is_some() {
+            self.on_members_changed(node)?;
         }
         Ok(())
     }
@@ -200,10 +239,11 @@ impl<S: Testable> World<'_, S> {
             self.network.keep_in_order(from, node, self.now_us, first);
         }
 
+        let wait_us = self.wait_for_link(from, node, &message);
         for delay_us in delays {
             let message = Box::new(message.clone());
             let input = Input::Message { id, from: sender.clone(), to, message };
-            self.schedule(delay_us, Event::Arrive { node, input });
+            self.schedule(wait_us + delay_us, Event::Arrive { node, input });
         }
     }
 
@@ -217,58 +257,14 @@ impl<S: Testable> World<'_, S> {
             self.schedule(0, Event::PowerLoss { node });
         }
     }
-
-    fn schedule_writes(&mut self, node: usize) {
-        for queue in [DiskQueue::Log, DiskQueue::Bulk] {
-            let machine = &mut self.machines[node];
-            let Some(process) = &mut machine.process else { return };
-            if machine.disk.waiting(queue) == 0 || process.busy_queues.contains(&queue) {
-                continue;
-            }
-            process.busy_queues.push(queue);
-
-            let stall_us = machine.disk_stalled_until_us.saturating_sub(self.now_us);
-            let delay_us = stall_us + self.rng.heavy_tailed(self.plan.disk_us);
-            let life = machine.life;
-            self.schedule(delay_us, Event::DiskDone { node, life, queue });
-        }
-    }
-
-    pub(super) fn complete_write(&mut self, node: usize, life: u64, queue: DiskQueue) {
-        let machine = &mut self.machines[node];
-        let Some(process) = machine.process.as_mut().filter(|_| machine.life == life) else {
-            return;
-        };
-
-        process.busy_queues.retain(|busy| *busy != queue);
-        machine.disk.complete_next(queue);
-
-        if machine.disk.is_frozen() {
-            let down_us = self.rng.heavy_tailed(300_000);
-            return self.crash(node, true, down_us);
-        }
-
-        self.schedule_writes(node);
-        self.wake(node, self.now_us);
-    }
-
-    pub(super) fn complete_job(&mut self, node: usize, life: u64) {
-        let machine = &mut self.machines[node];
-        let Some(process) = machine.process.as_mut().filter(|_| machine.life == life) else {
-            return;
-        };
-
-        let job = process.job.take().expect("a job is completed once");
-        process.finished_job = Some(job.run(&machine.disk));
-        self.wake(node, self.now_us);
-    }
 }
 
 fn describe_input(input: &Input) -> String {
     match input {
         Input::Message { message, .. } => describe_peer_message(message),
         Input::Request(token, _) => format!("request {}", token.call),
-        Input::Handover => "a request to hand the leadership over".to_owned(),
+        Input::Stop => "a request to stop".to_owned(),
+        Input::Stranger => "a greeting from another group".to_owned(),
     }
 }
 
