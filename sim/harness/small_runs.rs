@@ -153,6 +153,7 @@ struct Log {
     trace: Option<Trace>,
     now_us: u64,
     clock: Option<fn() -> u64>,
+    is_timed: bool,
     has_ended: bool,
     nodes: usize,
     /// The messages that were sent. The position of each is its ID.
@@ -163,8 +164,10 @@ impl Log {
     fn record(&mut self, event: EventKind, detail: impl FnOnce() -> String) {
         let Some(trace) = self.trace.as_mut().filter(|_| !self.has_ended) else { return };
 
+        let step_us = if self.is_timed { 1 } else { EVENT_US };
+
         // The clock reads 0 once its simulation has ended.
-        self.now_us = self.clock.map_or(self.now_us + EVENT_US, |clock| clock().max(self.now_us));
+        self.now_us = self.clock.map_or(self.now_us + step_us, |clock| clock().max(self.now_us));
         trace.record_with_detail(self.now_us, event, detail);
     }
 }
@@ -183,6 +186,15 @@ impl Steps {
     /// Gives the events the time of the simulation's own clock, in microseconds.
     pub fn use_clock(&self, clock: fn() -> u64) {
         self.log().clock = Some(clock);
+    }
+
+    /// Gives the next events the time of a simulation that advances its clock in steps. They are a
+    /// microsecond apart, so that they keep their order.
+    pub fn set_time(&self, now_us: u64) {
+        let log = &mut *self.log();
+
+        log.now_us = log.now_us.max(now_us);
+        log.is_timed = true;
     }
 
     /// Ends the trace, in a simulation that cannot stop at the moment of its failure.
@@ -207,8 +219,18 @@ impl Steps {
 
     /// Records an action or an observation, with a number such as a revision.
     pub fn record(&self, name: &str, detail: u64) {
+        self.record_with(name, detail, String::new);
+    }
+
+    /// The same with a `suffix`, which only a recorded run computes.
+    pub fn record_with(&self, name: &str, detail: u64, suffix: impl FnOnce() -> String) {
         self.fold(mix(name.len() as u64) ^ detail);
-        self.log().record(EventKind::Step, || format!("{name} {detail}"));
+        self.log().record(EventKind::Step, || format!("{name} {detail}{}", suffix()));
+    }
+
+    /// Records what follows from other steps, and so does not count for the hash.
+    pub fn describe(&self, text: impl FnOnce() -> String) {
+        self.log().record(EventKind::Step, text);
     }
 
     /// Records an action of one member, or of none.
@@ -362,6 +384,22 @@ mod tests {
         });
 
         assert_eq!(runs.recorded.unwrap().records[0].more, "run 0");
+    }
+
+    #[test]
+    fn events_follow_the_time_that_is_set() {
+        let mut runs = SmallRuns::new(Some(0), None);
+
+        runs.run("stepped", "It passes.", |steps| {
+            steps.set_time(5_000);
+            steps.record_with("response", 11, || ": the content".to_owned());
+            steps.describe(|| "a write completes".to_owned());
+            Ok(())
+        });
+
+        let records = runs.recorded.unwrap().records;
+        let shown: Vec<_> = records.iter().map(|record| (record.at, &*record.more)).collect();
+        assert_eq!(shown, [(5_001, "response 11: the content"), (5_002, "a write completes")]);
     }
 
     #[test]

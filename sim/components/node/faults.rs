@@ -17,7 +17,7 @@ use norn_storage::DiskQueue;
 use self::membership::RequestedChanges;
 use super::Steps;
 use super::test_cluster::{RunningNode, TestCluster};
-use super::tracing::MemberNumbers;
+use super::tracing::{MemberNumbers, describe_response};
 use crate::checkers::invariants::bounds;
 use crate::workload::weighted_index;
 
@@ -300,7 +300,9 @@ impl<'a> FaultyCluster<'a> {
         }
 
         let response = self.cluster.take_response(call.process.member, call.id);
-        self.steps.record(if response.is_ok() { "response" } else { "error" }, call.id.0);
+        let name = if response.is_ok() { "response" } else { "error" };
+
+        self.steps.record_with(name, call.id.0, || describe_response(call.method, &response));
         Outcome::Response(response)
     }
 

@@ -3,11 +3,16 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use norn_harness::small_runs::Steps;
-use norn_node::NodeInput;
+use norn_node::{Error, Method, NodeInput, Time};
 
 use super::test_cluster::{Observed, TestCluster};
 use crate::event_log::of_node::{describe_input, status_of};
+use crate::workload::rpc::Request;
+
+/// A longer response is cut off in a trace.
+const CONTENT_CHARS_MAX: usize = 600;
 
 /// The numbers of the members in the trace. The initial members come in the order of their IDs, and
 /// added ones follow. A removal changes no number.
@@ -45,7 +50,9 @@ fn record_events(cluster: &mut TestCluster, steps: Steps, numbers: MemberNumbers
         match event {
             Observed::Start => steps.start(node),
             Observed::Crash => steps.crash(node),
-            Observed::Inputs(inputs) => {
+            Observed::Inputs(now, inputs) => {
+                steps.set_time(now.since(Time::from_ms(0)) * 1_000);
+
                 for input in inputs {
                     if let NodeInput::Message(message) = input {
                         steps.arrive(node, message);
@@ -61,4 +68,16 @@ fn record_events(cluster: &mut TestCluster, steps: Steps, numbers: MemberNumbers
             }
         }
     }));
+}
+
+/// The method and the content of a response, to follow the number of its call.
+pub(super) fn describe_response(method: Method, response: &Result<Bytes, Error>) -> String {
+    let decode =
+        |body: &Bytes| Request::decode(method, &Bytes::new())?.decode_response(body.clone());
+
+    let content = match response {
+        Ok(body) => decode(body).map_or_else(|| format!("{body:?}"), |own| format!("{own:?}")),
+        Err(error) => error.to_string(),
+    };
+    format!(" of {method:?}: {content:.CONTENT_CHARS_MAX$}")
 }

@@ -40,8 +40,21 @@ impl FaultyCluster<'_> {
             self.probe_power_loss(member);
         }
 
-        self.cluster.disks[&member].complete_next(queue);
+        self.complete_next(member, queue);
         self.cluster.input(member, NodeInput::Wake);
+    }
+
+    /// Completes the first batch that waits in a queue. Returns whether there was one.
+    fn complete_next(&self, member: u64, queue: DiskQueue) -> bool {
+        let disk = &self.cluster.disks[&member];
+        let syncs_before = disk.syncs();
+        let Some(batch) = disk.complete_next(queue) else { return false };
+
+        self.steps.describe(|| {
+            let (node, syncs) = (self.numbers.of(member) + 1, disk.syncs() - syncs_before);
+            format!("disk of n{node} completes {queue:?} batch {}, with {syncs} syncs", batch.0)
+        });
+        true
     }
 
     /// Runs the first few operations that wait in a queue.
@@ -98,7 +111,7 @@ impl FaultyCluster<'_> {
         for (member, queue) in &self.fast_queues {
             let is_running = self.cluster.nodes.contains_key(member);
 
-            if is_running && self.cluster.disks[member].complete_next(*queue).is_some() {
+            if is_running && self.complete_next(*member, *queue) {
                 self.cluster.input(*member, NodeInput::Wake);
                 has_completed = true;
             }

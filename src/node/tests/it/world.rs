@@ -53,8 +53,8 @@ pub(crate) type Observer = Rc<dyn Fn(u64, Observed<'_>)>;
 pub(crate) enum Observed<'a> {
     Start,
     Crash,
-    /// A turn begins.
-    Inputs(&'a [NodeInput]),
+    /// A turn begins at this time.
+    Inputs(Time, &'a [NodeInput]),
     Turn {
         after: &'a Node,
         sent: &'a [Message],
@@ -219,7 +219,7 @@ impl TestCluster {
             _ => None,
         };
 
-        self.observe(id, Observed::Inputs(&inputs));
+        self.observe(id, Observed::Inputs(self.now, &inputs));
 
         let running = self.nodes.get_mut(&id).unwrap();
         running.outputs.expired = inputs.iter().filter_map(expired_call).collect();
