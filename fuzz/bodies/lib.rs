@@ -41,6 +41,8 @@ pub mod raft_log;
 pub mod revision_log;
 #[cfg(any(feature = "revision_log", feature = "wal_replay"))]
 mod seeded;
+#[cfg(feature = "service_frames")]
+pub mod service_frames;
 #[cfg(feature = "snapshot_file")]
 pub mod snapshot_file;
 #[cfg(any(feature = "revision_log", feature = "snapshot_file"))]
@@ -119,6 +121,8 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "x509", body: x509::body, mutant: Some("PathLengthOffByOne") },
     #[cfg(feature = "backup_object")]
     FuzzTarget { name: "backup_object", body: backup_object::body, mutant: None },
+    #[cfg(feature = "service_frames")]
+    FuzzTarget { name: "service_frames", body: service_frames::body, mutant: None },
 ];
 
 /// Enables the mutant named by `NORN_PLANTED`. Each fuzz target calls this once.

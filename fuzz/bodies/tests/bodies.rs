@@ -27,6 +27,7 @@ const UNGUIDED: &[RandomInputs] = &[
     RandomInputs { target: "config", bytes_max: 120, count: 1000 },
     RandomInputs { target: "x509", bytes_max: 40, count: 1000 },
     RandomInputs { target: "backup_object", bytes_max: 200, count: 2000 },
+    RandomInputs { target: "service_frames", bytes_max: 60, count: 2000 },
 ];
 
 fn fuzz_dir() -> PathBuf {
@@ -105,6 +106,7 @@ targets! {
     config
     x509
     backup_object
+    service_frames
 }
 
 #[test]
