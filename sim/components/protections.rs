@@ -23,10 +23,12 @@ use crate::components::protocols::{Check, run_episode};
 use crate::run_plan::options::Options;
 use crate::run_plan::reductions::{COMPONENTS, KNOBS};
 
+type Running = Pin<Box<dyn Future<Output = Check>>>;
+
 struct Episode {
     name: &'static str,
     invariant: &'static str,
-    run: fn(Rng, Steps) -> Pin<Box<dyn Future<Output = Check>>>,
+    run: fn(Rng, Steps) -> Running,
 }
 
 const EPISODES: [Episode; 4] =
