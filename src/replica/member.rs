@@ -108,6 +108,9 @@ pub struct Member<S, T> {
     is_disk_stalled: bool,
     /// When the running job has begun, unless it applies commands, as the other members do too.
     own_job_since: Option<u64>,
+    /// The voters to which this member has handed over during that job. They may be busy too, and
+    /// would then hand the leadership back and forth.
+    tried_successors: Vec<NodeId>,
     /// The last tick in which bytes of a large message have moved.
     moved_at: u64,
     /// Commands and queries take turns at the state, so that neither starves.
@@ -130,6 +133,7 @@ pub fn check_is_empty(disk: &impl DiskRead) -> Result<(), Error> {
         return Err(Error::MemberExists);
     }
 
+    rollback::check(disk)?;
     recovery::check_is_empty(disk)
 }
 
@@ -180,6 +184,7 @@ impl<S: Service, T> Member<S, T> {
             expiry: Expiry::new(settings.retention_ticks),
             is_disk_stalled: false,
             own_job_since: None,
+            tried_successors: Vec::new(),
             moved_at: 0,
             have_queries_priority: false,
             snapshot_index: replica.raft().storage().own_snapshot().index,
@@ -387,6 +392,7 @@ impl<S: Service, T> Member<S, T> {
 
     fn finish_job(&mut self, finished: FinishedJob<S>, now: Duration) -> Result<(), Error> {
         self.own_job_since = None;
+        self.tried_successors.clear();
 
         match finished.0 {
             Outcome::Replica(finished) => {

@@ -164,7 +164,10 @@ pub enum CallError {
         source: ConnectionError,
     },
     /// The client's addresses lead to several groups, or to one that has few of them.
-    #[error("cannot tell which group is meant: {0}. Correct the addresses, or name the group")]
+    #[error(
+        "cannot tell which group is meant: {0}. If it is this one, restart that member with your \
+         list, or give its address alone"
+    )]
     UnknownGroup(String),
     /// The client has no address to connect to.
     #[error("no member's address was given")]

@@ -99,7 +99,7 @@ impl Changes {
                 // A change that is overdue may have lost its client, and must not surprise later.
                 _ if tick >= waiting.since + 2 * WAIT_TICKS => continue,
                 Some(Decision::Propose(change)) => drop(raft.propose_conf_change(change)),
-                Some(Decision::HandOver) => drop(self.hand_over(raft, tick)),
+                Some(Decision::HandOver) => drop(self.hand_over(raft, &[], tick)),
                 Some(Decision::Wait(_)) | None => {}
             }
             self.waiting.push(waiting);
@@ -182,13 +182,19 @@ impl Changes {
         }
     }
 
-    /// Transfers the leadership to the running voter with the longest log. False if there is none.
-    pub(super) fn hand_over(&self, raft: &mut RawNode, tick: u64) -> bool {
-        let voters =
-            raft.progress().filter(|(id, voter)| !voter.is_learner && self.runs(*id, tick));
+    /// Transfers the leadership to the running voter with the longest log, and returns it.
+    pub(super) fn hand_over(
+        &self,
+        raft: &mut RawNode,
+        excluded: &[NodeId],
+        tick: u64,
+    ) -> Option<NodeId> {
+        let voters = raft.progress().filter(|(id, voter)| {
+            !voter.is_learner && self.runs(*id, tick) && !excluded.contains(id)
+        });
         let successor = voters.max_by_key(|(_, voter)| voter.matched).map(|(id, _)| id);
 
-        successor.inspect(|id| raft.transfer_leader(*id)).is_some()
+        successor.inspect(|id| raft.transfer_leader(*id))
     }
 
     fn has_responded_after(&self, id: NodeId, tick: u64) -> bool {

@@ -38,15 +38,13 @@ pub fn find_sole_group(given: &[String], greetings: &[Greeting], is_named: bool)
     let groups: BTreeSet<u64> = greetings.iter().map(|greeting| greeting.group).collect();
     let first = greetings.first().filter(|_| groups.len() == 1)?;
 
-    // The lists say nothing about each other if the client knows the members by other names.
-    let is_alias = !first.members.contains(&first.address);
     let has_half = 2 * count_addresses(given, greetings, first.group) >= given.len();
 
     // Without a list, a member cannot tell which addresses its group is going to have.
     let may_be_growing = first.peers.is_empty()
         && (has_half || first.members.iter().all(|member| given.contains(member)));
 
-    (is_named || may_be_growing || (is_alias && has_half)).then_some(first.group)
+    (is_named || may_be_growing).then_some(first.group)
 }
 
 /// The given addresses at which the group has responded, or that it lists and no other has taken.
@@ -93,6 +91,7 @@ mod tests {
             assert_eq!(choose(given, &[("a", 2, "a/a")]), None);
         }
         assert_eq!(choose("abc", &[("a", 2, "x/x")]), None);
+        assert_eq!(choose("ab", &[("a", 2, "xyz/xyz")]), None);
     }
 
     #[test]
@@ -100,7 +99,7 @@ mod tests {
         assert_eq!(choose("abc", &[("a", 1, "a")]), Some(1));
         assert_eq!(choose("abc", &[("a", 1, "a/abc")]), Some(1));
         assert_eq!(choose("abc", &[("b", 1, "bxy/abc")]), Some(1));
-        assert_eq!(choose("ab", &[("a", 1, "xyz/xyz")]), Some(1));
+        assert_eq!(choose("ab", &[("a", 1, "xyz/xyz"), ("b", 1, "xyz/xyz")]), Some(1));
         assert_eq!(choose("a", &[("a", 1, "axy")]), Some(1));
     }
 

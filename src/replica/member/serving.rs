@@ -40,8 +40,11 @@ impl<S: Service, T> Member<S, T> {
         if is_slow
             && holds_up_others
             && self.raft().leader_transferee().is_none()
-            && self.hand_over()
+            && let Some(changes) = &self.changes
+            && let Some(successor) =
+                changes.hand_over(self.replica.raft_mut(), &self.tried_successors, self.tick)
         {
+            self.tried_successors.push(successor);
             self.outputs.push(Output::HeldUpByJob);
         }
     }
@@ -88,6 +91,8 @@ impl<S: Service, T> Member<S, T> {
     fn hand_over(&mut self) -> bool {
         let raft = self.replica.raft_mut();
 
-        self.changes.as_ref().is_some_and(|changes| changes.hand_over(raft, self.tick))
+        self.changes
+            .as_ref()
+            .is_some_and(|changes| changes.hand_over(raft, &[], self.tick).is_some())
     }
 }

@@ -158,3 +158,20 @@ fn member_that_is_elected_during_a_slow_query_hands_over() {
 
     assert!(matches!(group.replies.pop(), Some(Reply::Value(_))));
 }
+
+#[test]
+fn two_busy_members_do_not_keep_handing_over() {
+    let mut group = group_of_two();
+    group.run(2);
+
+    for at in 0..2 {
+        group.give(at, Input::Request((), Request::Query(encode_value(&()).unwrap().into())));
+    }
+    let term = group.machines[0].member.raft().term();
+
+    for _ in 0..2 {
+        let join = Change::Join(Peer { id: NodeId(3), address: "3".to_owned() });
+        group.give(0, Input::Request((), Request::Change(join)));
+    }
+    assert!(group.machines[0].member.raft().term().0 <= term.0 + 2);
+}

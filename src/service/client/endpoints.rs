@@ -150,8 +150,10 @@ fn greetings_of(greeted: &[Greeted]) -> Vec<Greeting> {
 }
 
 fn describe_doubt(greetings: &[Greeting]) -> CallError {
-    let describe = |greeting: &Greeting| {
-        format!("{} is in a group of {}", greeting.address, greeting.members.join(","))
+    let describe = |Greeting { address, members, peers, .. }: &Greeting| {
+        let (members, peers) = (members.join(","), peers.join(","));
+
+        format!("{address} is in a group of {members}, and was started with the list {peers:?}")
     };
 
     CallError::UnknownGroup(greetings.iter().map(describe).collect::<Vec<_>>().join("; "))

@@ -61,11 +61,12 @@ impl Peers {
         let _ = self.links[&key].0.try_send(message);
     }
 
-    fn open_link(&mut self, key @ (to, _): (NodeId, bool), address: &str) {
+    fn open_link(&mut self, key @ (to, is_bulk): (NodeId, bool), address: &str) {
         let (sender, queue) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let link = Link {
             identity: self.identity.clone(),
             to,
+            is_logged: !is_bulk,
             address: address.to_owned(),
             tls: self.tls.clone(),
             has_moved: self.has_moved.clone(),
@@ -81,6 +82,8 @@ impl Peers {
 struct Link {
     identity: Identity,
     to: NodeId,
+    /// Both links to a member fail together, so only one says so.
+    is_logged: bool,
     address: String,
     tls: Option<Tls>,
     has_moved: Arc<AtomicBool>,
@@ -96,7 +99,7 @@ impl Link {
         while self.wait_for_messages().await {
             match self.connect().await {
                 Ok(connection) => {
-                    if last_error.take().is_some() {
+                    if last_error.take().is_some() && self.is_logged {
                         tracing::info!(peer = self.address, "reached a member again");
                     }
                     if let Err(error) = self.send_messages(connection).await {
@@ -106,7 +109,7 @@ impl Link {
                 Err(error) => {
                     // A member that is down or starting fails in several ways, which say the same.
                     let kind = Some(error.is_permanent());
-                    if kind != last_error {
+                    if kind != last_error && self.is_logged {
                         tracing::warn!(peer = self.address, %error, "cannot reach a member");
                     }
                     last_error = kind;
