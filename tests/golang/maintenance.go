@@ -82,6 +82,13 @@ func maintenance(s *suite) {
 	if target == leader {
 		target = members.Members[1].ID
 	}
+	// As in etcd, a member ignores a transfer until it has applied the last change of the members.
+	for _, endpoint := range s.endpoints {
+		client := (&suite{endpoints: []string{endpoint}}).dial()
+		_, err := client.Get(s.ctx, "any")
+		must("catch up", err)
+		must("close", client.Close())
+	}
 	for _, member := range members.Members {
 		if member.ID == leader {
 			client := (&suite{endpoints: member.ClientURLs}).dial()

@@ -288,7 +288,8 @@ async fn recover_prefers_a_restore_and_names_the_writes_that_it_lacks() {
     assert!(!unattended.status.success() && unattended.stderr.contains("--use"), "{unattended:?}");
 
     fs::remove_dir_all(dir.join("member/wal")).unwrap();
-    let chosen = nornutl(&["recover", path_str(&dir), path_str(&later), "--use", path_str(&dir)]);
+    let choice = ["--use", path_str(&dir), "--data-dir", path_str(&new)];
+    let chosen = nornutl(&[&["recover", path_str(&dir), path_str(&later)], &choice[..]].concat());
     assert!(chosen.stdout.contains("The copy is damaged, and is salvaged"), "{chosen:?}");
 }
 

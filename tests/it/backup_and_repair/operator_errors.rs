@@ -24,9 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Mistakes that a member without peers cannot detect: it finds nothing, as at a first start, or
 /// files that are complete and agree with each other. It serves other data, and destroys none.
-const UNDETECTABLE: [&str; 8] = [
-    "member: missing",
-    "member: empty",
+const UNDETECTABLE: [&str; 6] = [
     "member: older",
     "member: from another cluster",
     "member: from a cluster with the same ids",
