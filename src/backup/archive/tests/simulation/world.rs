@@ -255,9 +255,10 @@ impl World {
         let mut selection = Selection::new(target, timeline);
         let result = instantly(History::load(&self.archive(), selection));
 
-        // A later timeline may have ended before a snapshot had its users.
+        // A timeline may have ended before a snapshot had its users.
+        let has_ended = |own: u32| self.ranges().iter().any(|range| range.timeline > own);
         match (&result, timeline) {
-            (Err(Error::NewestUsersLost(later)), Some(own)) if *later > own => {
+            (Err(Error::NewestUsersLost(lost)), Some(own)) if *lost > own || has_ended(own) => {
                 selection.has_old_users = true;
                 instantly(History::load(&self.archive(), selection))
             }
