@@ -6,13 +6,15 @@
 
 use std::time::Duration;
 
-use norn_replica::member::{Identity, Input, Member, Output, Peer, PeerMessage, Request, Settings};
+use norn_replica::member::{
+    Identity, Input, Member, Output, Peer, PeerMessage, Program, Request, Settings,
+};
 use norn_replica::{NodeId, Service};
 use norn_storage::MemDisk;
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
-/// They outlast the timeout of a request.
-const TICKS_MAX: u32 = 40;
+/// They outlast a wait.
+const TICKS_MAX: u32 = 120;
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 struct Sum(u8);
@@ -64,8 +66,9 @@ fn serve(requests: Vec<Request>) {
 
     let mut settings = Settings::new(1, HEARTBEAT);
     settings.replica.wal.segment_bytes = 4096;
-    let mut member = Member::<Sum, usize>::create(&mut disk, &identity, settings, Duration::ZERO)
-        .expect("the disk is empty");
+    let mut member =
+        Member::create(&mut disk, Program::of::<Sum>(), &identity, settings, Duration::ZERO)
+            .expect("the disk is empty");
 
     let mut waiting: Vec<usize> = (0..requests.len()).collect();
     let numbered = requests.into_iter().enumerate();
@@ -81,8 +84,12 @@ fn serve(requests: Vec<Request>) {
             }
         }
 
-        let finished = member.take_job(|_| true).map(|job| job.run(&disk, || false));
-        inputs.extend(finished.map(|job| Input::Finished(Box::new(job))));
+        while let Some(job) = member.take_job(|_| true) {
+            inputs.push(Input::Finished(Box::new(job.run(&disk, || Duration::ZERO))));
+        }
+        if waiting.is_empty() {
+            break;
+        }
     }
     assert!(waiting.is_empty(), "requests {waiting:?} have no response");
 }

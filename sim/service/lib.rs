@@ -42,6 +42,7 @@ mod random;
 mod report;
 mod shrink;
 mod simulation;
+mod subject;
 mod workload;
 mod world;
 
@@ -49,4 +50,4 @@ pub use norn_replica::Service;
 pub use random::Random;
 pub use report::Report;
 pub use simulation::Simulation;
-pub use workload::Testable;
+pub use workload::{Testable, Transition};

@@ -4,310 +4,272 @@
 //! A position is a number of batches. The order of the batches is the order in which the calls take
 //! effect, so linearizability needs no search.
 
+mod reference;
+mod upgrade;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 use norn_harness::failure::{CheckResult, Failure};
 use norn_replica::Bytes;
-use norn_replica::member::{Batch, Refusal, Write, WriteId, decode_value, encode_value};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use norn_replica::member::{Batch, Program, Refusal, State, Write, WriteId};
 
-use crate::difference;
-use crate::workload::{Invariant, Testable};
+pub(crate) use self::reference::RESTORABLE;
+use self::reference::Reference;
+use crate::subject::{Kind, NONDETERMINISM_HINT, Subject};
 
-pub(crate) const ENCODABLE: &str = "Every value is the same after it is serialized and read again.";
-const RESTORABLE: &str = "A snapshot restores an equal state.";
-const DETERMINISTIC: &str = "A command's effect depends only on the state, the command and `now`.";
 const SAME_BATCHES: &str = "All members apply the same commands in the same order.";
 const EXACTLY_ONCE: &str = "A command is applied exactly once, and its client gets that output.";
 const SAME_STATES: &str = "Members that have applied the same commands have the same state.";
 const FRESH_QUERIES: &str = "A query sees every command that was committed before it.";
 const PURE_QUERIES: &str = "A query's answer depends only on the state and the query.";
+const ONLY_KNOWN_COMMANDS: &str = "The log has no command that the group's version cannot decode.";
 
-const NONDETERMINISM_HINT: &str = "Look for a clock, random numbers, a static variable, or a loop \
-                                   over a HashMap or a HashSet.";
+/// The positions whose states are kept. A member that is further behind is not compared.
+const STATES_MAX: usize = 1_000;
 
-pub(crate) struct Model<'a, S: Testable> {
-    invariants: &'a [Invariant<S>],
-    /// The state of a member that has never restarted.
-    state: S,
-    /// The state at each position, as a member has it that has restored a snapshot.
-    states: Vec<S>,
+/// A version of the service, as the index of its subject. The oldest is 0.
+pub(crate) type Release = usize;
+
+/// A service's versions, the oldest first.
+pub(crate) struct Releases {
+    pub(crate) subjects: Vec<Box<dyn Subject>>,
+    pub(crate) programs: Vec<Program>,
+}
+
+impl Releases {
+    pub(crate) fn new(subjects: Vec<Box<dyn Subject>>) -> Releases {
+        Releases { programs: subjects.iter().map(|subject| subject.program()).collect(), subjects }
+    }
+
+    pub(crate) fn newest(&self) -> Release {
+        self.subjects.len() - 1
+    }
+
+    pub(crate) fn version(&self, release: Release) -> u32 {
+        self.programs[release].newest().number
+    }
+
+    pub(crate) fn with_version(&self, version: u32) -> Release {
+        let release = (0..=self.newest()).find(|release| self.version(*release) == version);
+
+        release.expect("a group runs the version of one of its programs")
+    }
+}
+
+pub(crate) struct Model<'a> {
+    releases: &'a Releases,
+    reference: Reference<'a>,
+    /// The state at each of the last positions.
+    states: BTreeMap<u64, (Release, Rc<dyn State>)>,
+    /// The last state before the upgrade.
+    old_state: Option<Rc<dyn State>>,
+    /// The position before the first batch.
+    first_position: u64,
     batches: Vec<Bytes>,
-    executed: Vec<Executed<S>>,
-    /// Where each write is in `executed`.
-    by_write: BTreeMap<WriteId, usize>,
-    /// The writes whose commands their clients have sent again as new ones.
+    /// The last position with a command, and the time of the last batch.
+    pub(crate) written_at: u64,
+    pub(crate) time: Duration,
+    outputs: BTreeMap<WriteId, (Release, Bytes)>,
+    /// The writes that their clients take for never executed.
     ruled_out: BTreeSet<WriteId>,
 }
 
-struct Executed<S: Testable> {
-    command: Bytes,
-    time: Duration,
-    output: S::Output,
-}
-
-impl<'a, S: Testable> Model<'a, S> {
-    pub(crate) fn new(invariants: &'a [Invariant<S>]) -> Model<'a, S> {
+impl<'a> Model<'a> {
+    pub(crate) fn new(releases: &'a Releases, release: Release) -> Model<'a> {
         Model {
-            invariants,
-            state: S::default(),
-            states: vec![S::default()],
+            releases,
+            reference: Reference::new(releases, release),
+            states: BTreeMap::new(),
+            old_state: None,
+            first_position: 0,
             batches: Vec::new(),
-            executed: Vec::new(),
-            by_write: BTreeMap::new(),
+            written_at: 0,
+            time: Duration::ZERO,
+            outputs: BTreeMap::new(),
             ruled_out: BTreeSet::new(),
         }
     }
 
-    pub(crate) fn state(&self) -> &S {
-        &self.state
+    /// `first_state` is that of a group which begins by a recovery.
+    pub(crate) fn begin(&mut self, first_state: Option<Box<dyn State>>) -> CheckResult {
+        self.first_position = u64::from(first_state.is_some());
+        self.written_at = self.first_position;
+        self.reference.begin(first_state)?;
+
+        self.states.insert(self.first_position, (self.release(), self.reference.shared.clone()));
+        Ok(())
+    }
+
+    pub(crate) fn release(&self) -> Release {
+        self.reference.release
+    }
+
+    pub(crate) fn state(&self) -> &dyn State {
+        &*self.reference.shared
+    }
+
+    pub(crate) fn copy_state(&self) -> Box<dyn State> {
+        self.reference.copy()
     }
 
     pub(crate) fn position(&self) -> u64 {
-        self.batches.len() as u64
+        self.first_position + self.batches.len() as u64
     }
 
-    pub(crate) fn check_first_state(&self) -> CheckResult {
-        if self.state != self.states[0] {
-            let difference = difference::describe(&self.state, &self.states[0]);
-            let detail = format!("`Default::default` has given two states: {difference}");
-            return Err(Failure::new(SAME_STATES, detail));
-        }
-
-        self.check_invariants(|| "Before the first command".to_owned())
-    }
-
-    /// Checks a batch that a member has applied. Returns it if no member has applied it before.
+    /// Checks a batch that a member has applied. Returns whether no member has applied it before.
     pub(crate) fn on_applied(
         &mut self,
         position: u64,
-        encoded: Bytes,
+        encoded: &Bytes,
         results: &[Result<Bytes, Refusal>],
-    ) -> Result<Option<Batch>, Failure> {
+    ) -> Result<bool, Failure> {
         if position != self.position() + 1 {
-            let is_known = self.batches.get(position as usize - 1) == Some(&encoded);
+            let known = self.batches.get((position - self.first_position - 1) as usize);
             let detail = || format!("the member has applied another batch at position {position}");
-            return if is_known { Ok(None) } else { Err(Failure::new(SAME_BATCHES, detail())) };
+
+            return if known == Some(encoded) {
+                Ok(false)
+            } else {
+                Err(Failure::new(SAME_BATCHES, detail()))
+            };
         }
 
-        let batch = Batch::decode(&encoded).expect("the member has decoded it");
-        let mut copy = None;
+        let batch = Batch::decode(encoded).expect("the member has decoded it");
+        self.time = batch.time;
+        self.change_release(self.releases.with_version(batch.version))?;
+        self.reference.wake_if_due(batch.time)?;
 
         for (write, result) in batch.writes.iter().zip(results) {
-            let is_skipped = *result == Err(Refusal::Forgotten);
+            self.check_is_known(write.command)?;
 
-            if !is_skipped && !self.by_write.contains_key(&write.id) {
-                copy = Some(self.execute(write, batch.time, copy)?);
-                self.check_is_not_ruled_out(write)?;
+            let is_skipped = matches!(result, Err(Refusal::Forgotten | Refusal::Undecodable(_)));
+            if !is_skipped && !self.outputs.contains_key(&write.id) {
+                let output = self.reference.execute(write.command, batch.time)?;
+
+                self.outputs.insert(write.id, (self.release(), output));
+                self.written_at = position;
+                self.check_is_not_ruled_out(write.id)?;
             }
         }
 
-        self.batches.push(encoded);
-        self.states.push(copy.map_or_else(|| self.restored_state(), Ok)?);
-        Ok(Some(batch))
+        self.batches.push(encoded.clone());
+        self.states.insert(position, (self.release(), self.reference.shared.clone()));
+        if self.states.len() > STATES_MAX {
+            self.states.pop_first();
+        }
+        Ok(true)
+    }
+
+    fn check_is_known(&self, command: &[u8]) -> CheckResult {
+        let check = self.releases.programs[self.release()].newest().check_command;
+
+        match check(command) {
+            Err(error) if !command.is_empty() => {
+                Err(Failure::new(ONLY_KNOWN_COMMANDS, error.to_string()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Notes that a client takes a write for one that is never executed.
     pub(crate) fn rule_out(&mut self, write: &Write) -> CheckResult {
         self.ruled_out.insert(write.id);
 
-        self.check_is_not_ruled_out(write)
+        self.check_is_not_ruled_out(write.id)
     }
 
-    fn check_is_not_ruled_out(&self, write: &Write) -> CheckResult {
-        if self.ruled_out.contains(&write.id) && self.by_write.contains_key(&write.id) {
-            let command = decode_command::<S>(&write.command);
-            let detail = format!("{command:?} is executed, but its only attempt was refused");
+    fn check_is_not_ruled_out(&self, id: WriteId) -> CheckResult {
+        if self.ruled_out.contains(&id) && self.outputs.contains_key(&id) {
+            let detail = format!("{id:?} is executed, but its client was told that it is not");
             return Err(Failure::new(EXACTLY_ONCE, detail));
         }
         Ok(())
     }
 
-    /// Executes a command on the state and on a restored `copy` of it. Returns a new copy.
-    fn execute(&mut self, write: &Write, time: Duration, copy: Option<S>) -> Result<S, Failure> {
-        let command = || decode_command::<S>(&write.command);
-        let mut copy = copy.map_or_else(|| self.restored_state(), Ok)?;
-
-        let output = self.state.apply(command(), time);
-        let other_output = copy.apply(command(), time);
-
-        if output != other_output {
-            return Err(nondeterminism::<S>(&write.command, "outputs", &other_output, &output));
-        }
-        if self.state != copy {
-            return Err(nondeterminism::<S>(&write.command, "states", &copy, &self.state));
+    /// The state at a position, unless that is long ago. Before the first batch, each member has
+    /// the first state of its own program.
+    fn state_at(&self, position: u64) -> Result<Option<(&dyn Subject, &dyn State)>, Failure> {
+        if position > self.position() {
+            let detail = format!("the member is at position {position}, which none has applied");
+            return Err(Failure::new(SAME_BATCHES, detail));
         }
 
-        self.by_write.insert(write.id, self.executed.len());
-        self.executed.push(Executed { command: write.command.clone(), time, output });
+        let is_certain = position > 0 || (self.releases.newest() == 0 && self.first_position == 0);
+        let kept = self.states.get(&position).filter(|_| is_certain);
 
-        self.check_invariants(|| format!("After {:?} at {time:?}", command()))?;
-        self.restored_state()
+        Ok(kept.map(|(release, state)| (&*self.releases.subjects[*release], &**state)))
     }
 
-    fn restored_state(&self) -> Result<S, Failure> {
-        let failure = |problem: String| {
-            let last = self.executed.last().map(|last| decode_command::<S>(&last.command));
-            let moment = last.map_or("At first".to_owned(), |command| format!("After {command:?}"));
+    pub(crate) fn check_state(&self, state: &dyn State, position: u64) -> CheckResult {
+        let expected = self.state_at(position)?;
 
-            Failure::new(RESTORABLE, format!("{moment}, {problem}"))
-        };
-
-        let restored: S = round_trip(&self.state)
-            .map_err(|error| failure(format!("the state cannot be saved and restored: {error}")))?;
-
-        if restored != self.state {
-            let difference = difference::describe(&restored, &self.state);
-            return Err(failure(format!(
-                "the restored state is another: {difference}\nLook for `#[serde(skip)]`, or for \
-                 `Some(None)` or `Some(())`, which are stored like `None`."
-            )));
-        }
-        Ok(restored)
-    }
-
-    fn check_invariants(&self, moment: impl Fn() -> String) -> CheckResult {
-        match self.invariants.iter().find(|invariant| !(invariant.holds)(&self.state)) {
-            Some(violated) => {
-                let detail = format!("{}, the state is {:?}", moment(), self.state);
-                Err(Failure::new(violated.sentence, detail))
+        match expected.and_then(|(subject, expected)| subject.compare(state, expected)) {
+            Some(difference) => {
+                let detail = format!("at position {position}: {difference}\n{NONDETERMINISM_HINT}");
+                Err(Failure::new(SAME_STATES, detail))
             }
             None => Ok(()),
         }
     }
 
-    pub(crate) fn check_state(&self, state: &S, position: u64) -> CheckResult {
-        let Some(expected) = self.states.get(position as usize) else {
-            let detail = format!("the member is at position {position}, which none has applied");
-            return Err(Failure::new(SAME_BATCHES, detail));
-        };
-
-        if state != expected {
-            let difference = difference::describe(state, expected);
-            let detail = format!("at position {position}: {difference}\n{NONDETERMINISM_HINT}");
-            return Err(Failure::new(SAME_STATES, detail));
-        }
-        Ok(())
-    }
-
-    /// Checks the response to a write, and returns its output.
-    pub(crate) fn check_output(&self, write: &Write, value: &[u8]) -> Result<S::Output, Failure> {
-        let command = || decode_command::<S>(&write.command);
-        let Some(executed) = self.by_write.get(&write.id).map(|at| &self.executed[*at]) else {
-            let detail = format!("{:?} has an output, but is in no committed batch", command());
+    /// Checks the response to a write, whose command is `shown`.
+    pub(crate) fn check_output(&self, write: &Write, shown: &str, value: &[u8]) -> CheckResult {
+        let Some((release, expected)) = self.outputs.get(&write.id) else {
+            let detail = format!("{shown} has an output, but is in no committed batch");
             return Err(Failure::new(EXACTLY_ONCE, detail));
         };
 
-        let output: S::Output = decode_result(value)?;
-        if output != executed.output {
-            let difference = difference::describe(&output, &executed.output);
-            check_encodable(&executed.output)?;
-
-            let detail = format!("the output of {:?} is another: {difference}", command());
-            return Err(Failure::new(EXACTLY_ONCE, format!("{detail}\n{NONDETERMINISM_HINT}")));
+        match self.releases.subjects[*release].compare_results(Kind::Output, value, expected) {
+            Some(difference) => {
+                let detail = format!("the output of {shown} is another: {difference}");
+                Err(Failure::new(EXACTLY_ONCE, format!("{detail}\n{NONDETERMINISM_HINT}")))
+            }
+            None => Ok(()),
         }
-        Ok(output)
     }
 
     /// Checks a member's answer from `position`, to a query that has reached it when the group was
-    /// at `oldest_position`. Returns the answer.
+    /// at `oldest_position`.
     pub(crate) fn check_answer(
         &self,
-        query: &[u8],
+        (query, shown): (&[u8], &str),
         value: &[u8],
         position: u64,
         oldest_position: u64,
-    ) -> Result<S::Answer, Failure> {
-        let decoded = || decode_value::<S::Query>(query).expect("the client has checked it");
-
+    ) -> CheckResult {
         if position < oldest_position {
             let detail = format!(
-                "{:?} was answered from position {position}, but the group had reached \
-                 {oldest_position}",
-                decoded()
+                "{shown} was answered from position {position}, but the group had reached \
+                 {oldest_position}"
             );
             return Err(Failure::new(FRESH_QUERIES, detail));
         }
 
-        let answer: S::Answer = decode_result(value)?;
-        let expected = self.answer_at(query, position);
-
-        if answer != expected {
-            let difference = difference::describe(&answer, &expected);
-            check_encodable(&expected)?;
-
-            let detail = format!("{:?} has two answers in equal states: {difference}", decoded());
-            return Err(Failure::new(PURE_QUERIES, format!("{detail}\n{NONDETERMINISM_HINT}")));
+        match self.compare_answer(query, value, position)? {
+            Some(difference) => {
+                let detail = format!("{shown} has two answers in equal states: {difference}");
+                Err(Failure::new(PURE_QUERIES, format!("{detail}\n{NONDETERMINISM_HINT}")))
+            }
+            None => Ok(()),
         }
-        Ok(answer)
     }
 
-    pub(crate) fn answer_at(&self, query: &[u8], position: u64) -> S::Answer {
-        let query = decode_value(query).expect("the client has checked it");
+    /// Where `value` differs from the answer at a position, if it does.
+    pub(crate) fn compare_answer(
+        &self,
+        query: &[u8],
+        value: &[u8],
+        position: u64,
+    ) -> Result<Option<String>, Failure> {
+        let Some((subject, state)) = self.state_at(position)? else { return Ok(None) };
 
-        self.states[position as usize].query(query)
+        Ok(subject.compare_results(Kind::Answer, value, &subject.answer(state, query)?))
     }
 
     /// Executes all commands again, as a member does that restarts much later.
     pub(crate) fn check_replay(&self) -> CheckResult {
-        let mut state = S::default();
-
-        for Executed { command, time, output } in &self.executed {
-            let replayed = state.apply(decode_command::<S>(command), *time);
-
-            if replayed != *output {
-                let what = "outputs a second apart";
-                return Err(nondeterminism::<S>(command, what, &replayed, output));
-            }
-        }
-
-        if state != self.state {
-            let difference = difference::describe(&state, &self.state);
-            let detail = format!("a second later, the commands give another state: {difference}");
-            return Err(Failure::new(DETERMINISTIC, format!("{detail}\n{NONDETERMINISM_HINT}")));
-        }
-        Ok(())
+        self.reference.check_replay()
     }
-}
-
-fn decode_command<S: Testable>(command: &[u8]) -> S::Command {
-    decode_value(command).expect("the client has checked it")
-}
-
-fn nondeterminism<S: Testable>(
-    command: &[u8],
-    what: &str,
-    actual: &impl std::fmt::Debug,
-    expected: &impl std::fmt::Debug,
-) -> Failure {
-    let command = decode_command::<S>(command);
-    let difference = difference::describe(actual, expected);
-
-    let detail = format!("In equal states, {command:?} has given two {what}: {difference}");
-    Failure::new(DETERMINISTIC, format!("{detail}\n{NONDETERMINISM_HINT}"))
-}
-
-fn decode_result<T: DeserializeOwned>(value: &[u8]) -> Result<T, Failure> {
-    decode_value(value)
-        .map_err(|error| Failure::new(ENCODABLE, format!("a result cannot be read: {error}")))
-}
-
-fn round_trip<T: Serialize + DeserializeOwned>(value: &T) -> Result<T, Box<dyn std::error::Error>> {
-    Ok(decode_value(&encode_value(value)?)?)
-}
-
-/// Compares the printed forms, because a command and a query need no `PartialEq`.
-pub(crate) fn check_encodable<T>(value: &T) -> CheckResult
-where
-    T: Serialize + DeserializeOwned + std::fmt::Debug,
-{
-    let problem = match round_trip(value) {
-        Ok(copy) if difference::Sorted::of(&copy) == difference::Sorted::of(value) => return Ok(()),
-        Ok(copy) => difference::describe(&copy, value),
-        Err(error) => error.to_string(),
-    };
-
-    Err(Failure::new(ENCODABLE, format!("{value:?} does not arrive as it was sent: {problem}")))
 }

@@ -25,8 +25,21 @@ pub(crate) struct Case {
     pub(crate) steps: Option<Vec<usize>>,
 }
 
+/// What a test has chosen for all its runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Shape {
+    /// About this many calls, instead of a random number.
+    pub(crate) calls: Option<u64>,
+    pub(crate) has_previous_version: bool,
+    pub(crate) has_first_state: bool,
+}
+
 pub(crate) struct Plan {
     pub(crate) seed: u64,
+    /// Whether the group begins with the previous version.
+    pub(crate) has_upgrade: bool,
+    /// Whether it begins by a recovery even if the test has no first state.
+    pub(crate) is_recovered: bool,
     /// The members with which the group begins.
     pub(crate) members: usize,
     pub(crate) clients: usize,
@@ -56,6 +69,11 @@ pub(crate) struct Step {
 pub(crate) enum Action {
     Write,
     Query,
+    Wait,
+    Backup,
+    /// One machine gets the new program, or the old one again.
+    Upgrade,
+    Rollback,
     Fault(Fault),
     Operate(Operation),
 }
@@ -91,9 +109,14 @@ pub(crate) enum Trial {
     MissingFiles,
     RolledBackDirectory,
     SilentClients,
+    /// Nothing fails, so every wait must be prompt.
+    Waits,
+    SlowSnapshots,
+    /// All disks but one are lost.
+    Recovery,
 }
 
-const TRIALS: [Trial; 7] = [
+const TRIALS: [Trial; 10] = [
     Trial::HungDisk,
     Trial::SlowCall,
     Trial::NarrowLinks,
@@ -101,6 +124,9 @@ const TRIALS: [Trial; 7] = [
     Trial::MissingFiles,
     Trial::RolledBackDirectory,
     Trial::SilentClients,
+    Trial::Waits,
+    Trial::SlowSnapshots,
+    Trial::Recovery,
 ];
 
 /// A change of the members.
@@ -132,7 +158,7 @@ const DISTURBANCES: [Action; 16] = [
 ];
 
 impl Plan {
-    pub(crate) fn new(case: &Case) -> Plan {
+    pub(crate) fn new(case: &Case, shape: Shape) -> Plan {
         let mut rng = Rng::new(case.seed);
 
         let members = *rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5]);
@@ -144,13 +170,16 @@ impl Plan {
             links = Links { latency_us: links.latency_us, ..Links::default() };
         }
 
-        let mut steps = draw_steps(&mut rng);
+        let has_upgrade = shape.has_previous_version && rng.chance_permille(750);
+        let mut steps = draw_steps(&mut rng, shape.calls, has_upgrade.then_some(members));
         if let Some(kept) = &case.steps {
             steps = kept.iter().map(|position| steps[*position]).collect();
         }
 
         Plan {
             seed: case.seed,
+            has_upgrade,
+            is_recovered: rng.chance_permille(150),
             members: case.members_max.map_or(members, |most| most.min(members)),
             clients: rng.between(1, 6) as usize,
             time_scale,
@@ -159,7 +188,7 @@ impl Plan {
             call_us: *rng.pick(&[10, 500, 20_000]),
             snapshot_us: *rng.pick(&[100, 10_000, 200_000]),
             power_cut_permille: *rng.pick(&[0, 0, 200]),
-            settings: draw_settings(&mut rng, time_scale),
+            settings: draw_settings(&mut rng, time_scale, shape),
             steps,
             trial: *rng.pick(&TRIALS),
         }
@@ -216,7 +245,7 @@ fn draw_links(rng: &mut Rng) -> Links {
 }
 
 /// The limits are tiny, so that a short run has many snapshots, segments and forgotten clients.
-fn draw_settings(rng: &mut Rng, time_scale: u32) -> Settings {
+fn draw_settings(rng: &mut Rng, time_scale: u32, shape: Shape) -> Settings {
     let mut settings = Settings::new(0, Duration::from_micros(HEARTBEAT_US) * time_scale);
 
     settings.retention_ticks = *rng.pick(&[SHORT_RETENTION_TICKS, 100_000]);
@@ -224,19 +253,28 @@ fn draw_settings(rng: &mut Rng, time_scale: u32) -> Settings {
     settings.replica.snapshot_entries = *rng.pick(&[2, 5, 12, 40, 10_000]);
     settings.replica.snapshot_chunk_bytes = *rng.pick(&[64, 512, 65_536]);
     settings.replica.wal.segment_bytes = *rng.pick(&[1_024, 4_096, 32_768]);
+
+    // The state may be large, and would never arrive in tiny pieces.
+    if shape.has_first_state || shape.calls.is_some() {
+        settings.replica.snapshot_chunk_bytes = 65_536;
+    }
     settings
 }
 
-fn draw_steps(rng: &mut Rng) -> Vec<Step> {
-    let duration_us = rng.between(30, 150) * HEARTBEAT_US;
+/// `upgraded` is the number of machines that get a new program.
+fn draw_steps(rng: &mut Rng, calls: Option<u64>, upgraded: Option<usize>) -> Vec<Step> {
+    use Action::{Query, Wait, Write};
+
+    // Requests come in bursts of 9/4 on average, so that some share an entry of the log.
+    let bursts = calls.map_or(rng.between(10, 60), |calls| (calls * 4).div_ceil(9).max(1));
+    let duration_us = rng.between(30, 150) * HEARTBEAT_US * bursts.div_ceil(500);
     let mut steps = Vec::new();
 
-    // Requests come in bursts, so that some share an entry of the log.
-    for _ in 0..rng.between(10, 60) {
+    for _ in 0..bursts {
         let at_us = rng.below(duration_us);
 
         for _ in 0..*rng.pick(&[1, 1, 2, 5]) {
-            let action = *rng.pick(&[Action::Write, Action::Write, Action::Query]);
+            let action = *rng.pick(&[Write, Write, Write, Write, Write, Write, Query, Query, Wait]);
             steps.push(Step { at_us: at_us + rng.below(2_000), action, seed: rng.next() });
         }
     }
@@ -250,6 +288,25 @@ fn draw_steps(rng: &mut Rng) -> Vec<Step> {
     for _ in 0..rng.between(2, 16) {
         let at_us = rng.pick(&request_times) + rng.heavy_tailed(8_000);
         steps.push(Step { at_us, action: *rng.pick(&kinds), seed: rng.next() });
+    }
+
+    for _ in 0..rng.below(3) {
+        steps.push(Step {
+            at_us: rng.below(duration_us),
+            action: Action::Backup,
+            seed: rng.next(),
+        });
+    }
+
+    // Calls come before, during and after the upgrade.
+    if let Some(machines) = upgraded {
+        let rollbacks = rng.below(3) as usize;
+        let upgrades = std::iter::repeat_n(Action::Upgrade, machines + rollbacks + 1);
+
+        for action in upgrades.chain(std::iter::repeat_n(Action::Rollback, rollbacks)) {
+            let at_us = rng.between(duration_us / 4, duration_us * 2 / 3);
+            steps.push(Step { at_us, action, seed: rng.next() });
+        }
     }
 
     steps.sort_by_key(|step| step.at_us);

@@ -8,8 +8,8 @@ use norn_harness::recording::Recording;
 use norn_harness::report::{RunStatus, Stats};
 use norn_harness::shrink::{Budget, Search};
 
-use crate::plan::{Case, Plan};
-use crate::workload::{Testable, Workload};
+use crate::model::Releases;
+use crate::plan::{Case, Plan, Shape};
 use crate::world::World;
 
 /// The runs that shrinking may take. A limit on its time would make its result vary.
@@ -18,8 +18,9 @@ const RUNS_MAX: usize = 400;
 const REPETITIONS_MAX: usize = 20;
 
 /// The recording of the shortest run that fails like `failure`. `None` if it does not recur.
-pub(crate) fn shrink<S: Testable>(
-    workload: &Workload<S>,
+pub(crate) fn shrink(
+    releases: &Releases,
+    shape: Shape,
     seed: u64,
     failure: &Failure,
 ) -> Option<Recording> {
@@ -27,8 +28,8 @@ pub(crate) fn shrink<S: Testable>(
     let shortest = RefCell::new(None::<Recording>);
 
     let run = |case: &Case| {
-        let plan = Plan::new(case);
-        let mut world = World::new(&plan, workload, true);
+        let plan = Plan::new(case, shape);
+        let mut world = World::new(&plan, releases, true);
 
         let found = world.run().err().filter(|found| found.invariant == failure.invariant);
         let recording = found.map(|found| world.into_recording(&found));
@@ -52,7 +53,7 @@ pub(crate) fn shrink<S: Testable>(
     let mut search = (0..REPETITIONS_MAX).find_map(begin)?;
 
     // A simpler group may allow fewer steps, and the other way round. No run returns an error.
-    let Plan { members, steps, .. } = Plan::new(&case);
+    let Plan { members, steps, .. } = Plan::new(&case, shape);
     for _ in 0..2 {
         let _ = search.shrink_number(1, members as u64, "members", |case, members| {
             case.members_max = Some(members as usize);

@@ -4,12 +4,15 @@
 //! it meets one more fault, in a trial.
 
 mod background;
+mod backups;
 mod clients;
+mod deployment;
 mod faults;
 mod group_time;
 mod machines;
 mod monitors;
 mod operator;
+mod responses;
 mod trial;
 mod turns;
 
@@ -26,14 +29,14 @@ use norn_raft::{Index, NodeId, Term};
 use norn_replica::member::Response;
 use norn_storage::DiskQueue;
 
-use self::clients::Clients;
+use self::clients::{Clients, Purpose};
 use self::group_time::GroupTime;
 use self::machines::{Input, Machine, Token};
 use self::operator::Operator;
 use self::trial::TrialState;
-use crate::model::Model;
+use crate::model::{Model, Releases};
 use crate::plan::{Action, HEARTBEAT_US, MACHINES, Plan, Step};
-use crate::workload::{Testable, Workload};
+use crate::random::Random;
 
 pub(crate) const NO_PANIC: &str = "Nothing panics.";
 const RECOVERS: &str = "Once the faults end, every call completes and every member catches up.";
@@ -44,10 +47,10 @@ const RECOVERY_US: u64 = 900 * HEARTBEAT_US;
 /// The time between the two writes that end a run.
 const LAST_PAUSE_US: u64 = 4 * HEARTBEAT_US;
 
-pub(crate) struct World<'a, S: Testable> {
+pub(crate) struct World<'a> {
     plan: &'a Plan,
-    workload: &'a Workload<S>,
-    pub(crate) model: Model<'a, S>,
+    releases: &'a Releases,
+    pub(crate) model: Model<'a>,
     pub(crate) trace: Trace,
     now_us: u64,
     /// Events by their time, and by the order in which they were scheduled.
@@ -56,7 +59,7 @@ pub(crate) struct World<'a, S: Testable> {
     rng: Rng,
     network: Network,
     message_count: u64,
-    machines: Vec<Machine<S>>,
+    machines: Vec<Machine>,
     clients: Clients,
     operator: Operator,
     group_time: GroupTime,
@@ -99,6 +102,7 @@ enum Event {
     JobDone {
         node: usize,
         life: u64,
+        is_in_background: bool,
     },
     PowerLoss {
         node: usize,
@@ -117,21 +121,22 @@ enum Event {
     Trial,
 }
 
-impl<'a, S: Testable> World<'a, S> {
-    pub(crate) fn new(plan: &'a Plan, workload: &'a Workload<S>, is_recorded: bool) -> Self {
+impl<'a> World<'a> {
+    pub(crate) fn new(plan: &'a Plan, releases: &'a Releases, is_recorded: bool) -> Self {
         let mut rng = Rng::new(plan.seed).fork(1);
+        let release = if plan.has_upgrade { 0 } else { releases.newest() };
 
         World {
             plan,
-            workload,
-            model: Model::new(&workload.invariants),
+            releases,
+            model: Model::new(releases, release),
             trace: Trace::new(is_recorded),
             now_us: 0,
             events: BTreeMap::new(),
             event_count: 0,
             network: Network::new(plan.links, rng.fork(2)),
             message_count: 0,
-            machines: (0..MACHINES).map(|_| Machine::new()).collect(),
+            machines: (0..MACHINES).map(|_| Machine::new(release)).collect(),
             clients: Clients::new(plan.clients),
             operator: Operator::default(),
             group_time: GroupTime::default(),
@@ -154,7 +159,11 @@ impl<'a, S: Testable> World<'a, S> {
     }
 
     fn run_events(&mut self) -> CheckResult {
-        self.model.check_first_state()?;
+        let subject = &self.releases.subjects[self.model.release()];
+        let default = self.releases.programs[self.model.release()].newest().first_state;
+
+        let first_state = subject.draw_first_state(&mut Random(self.rng.fork(3)));
+        self.model.begin(first_state.or_else(|| self.plan.is_recovered.then(default)))?;
         self.create_group()?;
 
         for step in &self.plan.steps {
@@ -180,7 +189,9 @@ impl<'a, S: Testable> World<'a, S> {
             Event::Turn { node } => self.take_turn(node)?,
             Event::Start { node } => self.start(node)?,
             Event::DiskDone { node, life, queue } => self.complete_write(node, life, queue),
-            Event::JobDone { node, life } => self.complete_job(node, life),
+            Event::JobDone { node, life, is_in_background } => {
+                self.complete_job(node, life, is_in_background);
+            }
             Event::PowerLoss { node } => self.crash(node, true, HEARTBEAT_US),
             Event::Isolate { node, for_us } => self.isolate(node, for_us),
             Event::Mend => self.mend(),
@@ -188,6 +199,7 @@ impl<'a, S: Testable> World<'a, S> {
             Event::Respond(token, response) => self.on_response(token, response)?,
             Event::Heal => {
                 self.phase = Phase::Recovery { until_us: self.now_us + RECOVERY_US, writes: 0 };
+                self.complete_deployment();
                 self.heal();
             }
             Event::Inspect => self.inspect()?,
@@ -199,7 +211,11 @@ impl<'a, S: Testable> World<'a, S> {
     fn take_step(&mut self, action: Action, rng: Rng) -> CheckResult {
         match action {
             Action::Write => self.begin_write(rng)?,
-            Action::Query => self.begin_query(rng)?,
+            Action::Query => self.begin_query(rng, Purpose::Plain)?,
+            Action::Wait => self.begin_query(rng, Purpose::Wait(Default::default()))?,
+            Action::Backup => self.begin_backup(rng),
+            Action::Upgrade => self.deploy(self.releases.newest(), rng),
+            Action::Rollback => self.deploy(0, rng),
             Action::Fault(fault) => self.inject(fault, rng),
             Action::Operate(operation) => self.operator.request(operation, rng),
         }
@@ -240,7 +256,11 @@ impl<'a, S: Testable> World<'a, S> {
             return Some("not all members are voters, or know the others".to_owned());
         }
 
-        let is_behind = |node: &usize| self.position_of(*node) != Some(self.model.position());
+        if self.model.release() != self.releases.newest() {
+            return Some("the group has not changed to the new version".to_owned());
+        }
+
+        let is_behind = |node: &usize| self.position_of(*node) < Some(self.model.written_at);
         self.member_nodes().find(is_behind).map(|node| format!("n{} is behind", node + 1))
     }
 

@@ -1,7 +1,7 @@
 //! The errors of a replica and of a member.
 
 use norn_raft::codec::CodecError;
-use norn_raft::{ConfigError, NodeId, SafetyViolation, StepError};
+use norn_raft::{ConfigError, Index, NodeId, SafetyViolation, StepError};
 use norn_storage::DiskError;
 use norn_storage::snap_file::SnapError;
 use norn_storage::wal::WalError;
@@ -75,9 +75,61 @@ pub enum Error {
     /// The log has a command that this program cannot decode. Skipping it would change the state.
     #[error("cannot decode a committed command: {0}. Run the version that the other members run")]
     UnknownCommand(RestoreError),
+    /// The group has been upgraded, and this program has not.
+    #[error(
+        "the group has changed to version {data} of the service, and cannot go back. This program \
+         has version {program}, so run the new one"
+    )]
+    NewerVersion {
+        /// The version of the log or the snapshot.
+        data: u32,
+        /// The newest version that this program contains.
+        program: u32,
+    },
+    /// This program no longer contains the version that the data needs.
+    #[error(
+        "the data has version {data} of the service, which this program lacks: its oldest is \
+         {oldest}. Run a program whose Service::upgrade names version {data}, until each member has \
+         saved a snapshot of a later one"
+    )]
+    MissingVersion {
+        /// The version of the log or the snapshot.
+        data: u32,
+        /// The oldest version that this program contains.
+        oldest: u32,
+    },
+    /// The same commands have had another effect here than in the group.
+    #[error(
+        "this member differs from its group: {0}. Has the program changed without a new \
+         Service::VERSION, or does it depend on a clock, random numbers or the order of a hash map? \
+         Run the group's program on this directory, or keep it and join with an empty one. If no \
+         majority is left, recover a group from the directory of the last leader"
+    )]
+    Diverged(Difference),
+    /// A new group cannot begin with this state.
+    #[error("the state cannot be saved, because {0}")]
+    Unsavable(String),
+    /// The file does not begin like a backup.
+    #[error("this is no backup of a service. Name a backup, or the whole directory of a member")]
+    NoBackup,
+    /// The backup has a wrong checksum.
+    #[error("this backup is damaged or incomplete. Use another one")]
+    DamagedBackup,
     /// The member is no longer in its group.
     #[error("this member was removed from its group. To return, join with an empty directory")]
     Removed,
+}
+
+/// The first sign that the same commands have had different effects.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Difference {
+    /// The text names the command.
+    #[error("the first other output is that of {0}")]
+    Result(String),
+    /// All outputs up to this index were the same.
+    #[error("the outputs were the same, but the state at entry {0} of the log is another")]
+    State(Index),
 }
 
 /// Why a follower has not caught up by a snapshot.

@@ -62,6 +62,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod encoding;
 mod error;
 mod event;
 mod log_writer;
@@ -77,10 +78,10 @@ mod state_machine;
 mod wal_end;
 
 pub use bytes::Bytes;
-pub use error::{Error, RestoreError, TransferError};
+pub use error::{Difference, Error, RestoreError, TransferError};
 pub use event::Event;
 pub use norn_raft::{Index, Message, NodeId};
 pub use options::Options;
 pub use replica::Replica;
-pub use service::Service;
+pub use service::{Service, Upgrade};
 pub use state_machine::StateMachine;

@@ -242,11 +242,11 @@ fn wal_entry(entry: &Entry) -> WalEntry {
     WalEntry { term: entry.term.0, index: entry.index.0, data: codec::encode_entry(entry) }
 }
 
-fn wal_state(state: HardState) -> WalHardState {
+pub(crate) fn wal_state(state: HardState) -> WalHardState {
     WalHardState { term: state.term.0, vote: state.vote.0, commit: state.commit.0 }
 }
 
-fn wal_record(snapshot: &Snapshot) -> WalSnapshot {
+pub(crate) fn wal_record(snapshot: &Snapshot) -> WalSnapshot {
     let conf_state = codec::encode_conf_state(&snapshot.conf_state);
 
     WalSnapshot { index: snapshot.index.0, term: snapshot.term.0, conf_state }

@@ -4,61 +4,73 @@
 //! A write goes to the leader, which adds the time and proposes it in a batch. The member that has
 //! the client responds when it applies that batch itself.
 
+mod batch;
 mod changes;
+mod checkpoints;
 mod client_session;
 mod clock;
+mod digests;
+mod dispatch;
+mod drafts;
+mod events;
 mod expiry;
 pub mod greetings;
 mod identity;
 mod io;
 mod job;
+mod leading;
 mod outgoing;
 mod pending;
 mod protocol;
 mod replicated;
+mod reports;
 mod rollback;
 mod roster;
+mod saved;
 mod serving;
 mod sessions;
+mod verdicts;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use norn_raft::{Index, MessageKind, NodeId, RawNode, Role, Term};
 use norn_storage::{Disk, DiskRead};
 
+pub use self::batch::Batch;
 use self::changes::Changes;
+use self::checkpoints::Checkpoints;
 pub use self::client_session::ClientSession;
 use self::clock::GroupClock;
+use self::digests::Results;
 use self::expiry::Expiry;
 pub use self::identity::Identity;
 pub use self::io::{Input, Output, Stop};
 pub use self::job::{FinishedJob, Job};
-use self::job::{Outcome, Task};
+use self::leading::Leading;
 use self::outgoing::Outgoing;
-use self::pending::{Pending, TIMEOUT_TICKS};
+use self::pending::{Ordered, Pending, TIMEOUT_TICKS};
+use self::protocol::Read;
 pub use self::protocol::{
     Change, Group, LARGE_BYTES, MemberStatus, Peer, PeerMessage, REQUEST_BYTES_MAX,
-    RESPONSE_BYTES_MAX, Refusal, Reply, Request, Response, Status, Write, WriteId,
+    RESPONSE_BYTES_MAX, Refusal, Reply, Request, Response, Seen, SnapshotId, Status, Write,
+    WriteId,
 };
-use self::replicated::{AppliedBatch, decode_request};
-pub use self::replicated::{Batch, Replicated};
+use self::replicated::{NO_VERSION, Replicated, Summary};
 use self::roster::Roster;
-use crate::error::{Error, RestoreError};
-use crate::event::Event;
+pub use self::saved::{BACKUP_HEADER, Saved, check_backup};
+use self::serving::Stopping;
+pub use crate::encoding::{DecodeError, EncodeError, decode_value, encode_value};
+use crate::error::Error;
 use crate::options::Options;
 use crate::recovery;
-use crate::replica::Replica;
-use crate::service::Service;
-pub use crate::service::{DecodeError, EncodeError, decode_value, encode_value};
+use crate::replica::{Replica, is_command};
+pub use crate::service::program::{Encoded, Format, Program, State, Version, downcast};
 
-/// A leader proposes nothing more while this many bytes are not applied. It is below the limit at
-/// which Raft would drop a batch.
-const UNAPPLIED_BYTES_MAX: u64 = 32 << 20;
 /// Ticks between two probes of a member that is no voter, and so never asks for votes.
 const PROBE_TICKS: u64 = 20;
-/// Ticks between two announcements of the group's time.
-const ANNOUNCEMENT_TICKS: u64 = 5;
+/// Ticks without a message from the leader after which it counts as gone: the longest election
+/// timeout.
+const LEADER_SILENCE_TICKS: u64 = 20;
 /// The time for which a silent client keeps its results. It outlasts the default timeout of a call.
 const RETENTION: Duration = Duration::from_secs(20);
 
@@ -71,6 +83,8 @@ pub struct Settings {
     pub clients_max: usize,
     /// The ticks for which a silent client keeps its results.
     pub retention_ticks: u64,
+    /// The entries after which a snapshot is due, however large the state is.
+    pub snapshot_entries: Option<u64>,
     /// The ID and the initial voters are taken from the disk.
     pub replica: Options,
 }
@@ -83,18 +97,30 @@ impl Settings {
         // With a long heartbeat, a few attempts take longer than that time.
         let retention_ticks = (RETENTION.div_duration_f64(heartbeat) as u64).max(8 * TIMEOUT_TICKS);
 
-        Settings { heartbeat, clients_max: 65_536, retention_ticks, replica }
+        Settings {
+            heartbeat,
+            clients_max: 65_536,
+            retention_ticks,
+            snapshot_entries: None,
+            replica,
+        }
     }
 }
 
 /// A host calls [`Member::turn`] and then [`Member::take_job`], whenever there is an input, the
 /// disk has completed a write, or the [deadline](Member::deadline) has come.
-pub struct Member<S, T> {
-    replica: Replica<Replicated<S>>,
+pub struct Member<T> {
+    replica: Replica<Replicated>,
+    program: Program,
     identity: Identity,
     settings: Settings,
     roster: Roster,
-    position: u64,
+    summary: Summary,
+    /// A copy of the state's unverified results.
+    unverified: Results,
+    /// The position of the snapshot from which the state was restored, if that has a digest.
+    restored_position: u64,
+    checkpoints: Checkpoints,
     clock: GroupClock,
     /// What the leader of a term has announced since the last poll.
     announced_time: Option<(Term, Duration)>,
@@ -102,10 +128,15 @@ pub struct Member<S, T> {
     next_tick_at: Duration,
     /// The term and the leader to which the pending requests were sent.
     leadership: (Term, NodeId),
+    /// The last tick with a message from that leader.
+    heard_leader_at: u64,
     /// Present while this member leads.
     changes: Option<Changes>,
+    leading: Option<Leading>,
     expiry: Expiry,
     is_disk_stalled: bool,
+    /// The tick until which the members are known to differ without a verdict.
+    disputed_until: u64,
     /// When the running job has begun, unless it applies commands, as the other members do too.
     own_job_since: Option<u64>,
     /// The voters to which this member has handed over during that job. They may be busy too, and
@@ -115,10 +146,7 @@ pub struct Member<S, T> {
     moved_at: u64,
     /// Commands and queries take turns at the state, so that neither starves.
     have_queries_priority: bool,
-    /// The index of the newest snapshot that an output has named.
-    snapshot_index: Index,
-    /// The tick at which the member stops, if no successor leads before.
-    stops_at: Option<u64>,
+    stopping: Option<Stopping>,
     pending: Pending<T>,
     outgoing: Outgoing,
     outputs: Vec<Output<T>>,
@@ -137,13 +165,14 @@ pub fn check_is_empty(disk: &impl DiskRead) -> Result<(), Error> {
     recovery::check_is_empty(disk)
 }
 
-impl<S: Service, T> Member<S, T> {
+impl<T> Member<T> {
     /// Makes a new member on an empty disk. Its ID must be a new random number.
     ///
     /// # Errors
     /// The disk has a member's files, or fails.
     pub fn create(
         disk: &mut impl Disk,
+        program: Program,
         identity: &Identity,
         settings: Settings,
         now: Duration,
@@ -152,47 +181,66 @@ impl<S: Service, T> Member<S, T> {
         identity.prepare(disk)?;
         recovery::create(disk, &replica_options(identity, &settings))?;
 
-        Member::open(disk, settings, now)
+        Member::open(disk, program, settings, now)
     }
 
     /// `now` is the time of a monotonic clock, here and in [`Member::turn`].
     ///
     /// # Errors
-    /// The disk has no member, or its files are damaged.
-    pub fn open(disk: &mut impl Disk, settings: Settings, now: Duration) -> Result<Self, Error> {
+    /// The disk has no member, its files are damaged, or the program lacks their version.
+    pub fn open(
+        disk: &mut impl Disk,
+        program: Program,
+        settings: Settings,
+        now: Duration,
+    ) -> Result<Self, Error> {
         let identity = Identity::read(disk)?;
         rollback::check(disk)?;
 
-        let replica =
-            match Replica::<Replicated<S>>::open(disk, &replica_options(&identity, &settings)) {
-                Err(Error::NoMember) => return Err(Error::MissingLog),
-                opened => opened?,
-            };
+        let options = replica_options(&identity, &settings);
+        let restore = |snapshot: Option<&[u8]>| match snapshot {
+            Some(snapshot) => Replicated::restore(&program, snapshot),
+            None => Ok(Replicated::new(&program)),
+        };
+
+        let replica = match Replica::open_with(disk, &options, restore, Replicated::on_change) {
+            Err(Error::NoMember) => return Err(Error::MissingLog),
+            opened => opened?,
+        };
+        check_version_of_log(replica.raft(), &program)?;
         Identity::complete(disk)?;
 
-        let records = &replica.state().records;
+        let state = replica.state();
+        let summary = state.summary();
+        let snapshot_index = replica.raft().storage().own_snapshot().index;
 
         Ok(Member {
-            roster: Roster::new(&identity.group, replica.raft(), records),
-            position: records.position,
-            clock: GroupClock::new(records.time, now),
+            roster: Roster::new(&identity.group, replica.raft(), &state.records),
+            summary,
+            unverified: state.history.unverified.clone(),
+            restored_position: state.origin.map_or(0, |origin| origin.position),
+            checkpoints: Checkpoints::new(snapshot_index, summary.position, state.origin, 0),
+            clock: GroupClock::new(summary.time, now),
             announced_time: None,
             tick: 0,
             next_tick_at: now + settings.heartbeat,
             leadership: (replica.raft().term(), NodeId::NONE),
+            heard_leader_at: 0,
             changes: None,
+            leading: None,
             expiry: Expiry::new(settings.retention_ticks),
             is_disk_stalled: false,
+            disputed_until: 0,
             own_job_since: None,
             tried_successors: Vec::new(),
             moved_at: 0,
             have_queries_priority: false,
-            snapshot_index: replica.raft().storage().own_snapshot().index,
-            stops_at: None,
+            stopping: None,
             pending: Pending::new(),
             outgoing: Outgoing::default(),
             outputs: Vec::new(),
             replica,
+            program,
             identity,
             settings,
         })
@@ -207,15 +255,15 @@ impl<S: Service, T> Member<S, T> {
     }
 
     /// The service, and the number of batches that it has applied. `None` during a job.
-    pub fn service(&self) -> Option<(&S, u64)> {
+    pub fn service(&self) -> Option<(&dyn State, u64)> {
         let state = self.replica.has_state().then(|| self.replica.state())?;
 
-        Some((&state.service, state.records.position))
+        Some((&*state.service, state.records.position))
     }
 
     /// The number of batches that the member has applied.
     pub fn position(&self) -> u64 {
-        self.position
+        self.summary.position
     }
 
     pub fn address_of(&self, id: NodeId) -> Option<&str> {
@@ -224,7 +272,6 @@ impl<S: Service, T> Member<S, T> {
 
     pub fn status(&self) -> Status {
         let raft = self.raft();
-        let storage = raft.storage();
 
         let followers = raft.progress().filter(|(id, _)| raft.is_leader() && *id != raft.id());
         let lags = followers.filter_map(|(id, progress)| {
@@ -232,18 +279,48 @@ impl<S: Service, T> Member<S, T> {
             Some((self.address_of(id)?.to_owned(), lag))
         });
 
+        let programs = self.roster.members.iter().filter_map(|member| {
+            let version = match NodeId(member.id) {
+                id if id == raft.id() => self.program.newest().number,
+                id => *self.leading.as_ref()?.reports.get(id)?.versions.last()?,
+            };
+            Some((member.address.clone(), version))
+        });
+
         Status {
+            version: self.version(),
+            programs: programs.collect(),
             committed: raft.committed().0,
             lags: lags.collect(),
-            log_bytes: storage.payload_bytes(storage.own_snapshot().index, storage.last_index()),
+            log_bytes: self.log_bytes(),
             snapshot_bytes: self.replica.snapshot_bytes(),
             address: self.identity.member.address.clone(),
             is_voter: self.is_voter(),
-            leader: self.address_of(raft.leader()).map(str::to_owned),
+            leader: self.address_of(self.leader()).map(str::to_owned),
             term: raft.term().0,
             applied: raft.applied().0,
             members: self.roster.members.clone(),
         }
+    }
+
+    /// A learner never campaigns, so Raft would name its last leader for ever.
+    fn leader(&self) -> NodeId {
+        let is_silent = self.tick >= self.heard_leader_at + LEADER_SILENCE_TICKS;
+
+        if is_silent && !self.is_voter() { NodeId::NONE } else { self.raft().leader() }
+    }
+
+    fn version(&self) -> u32 {
+        match self.summary.version {
+            NO_VERSION => self.program.newest().number,
+            version => version,
+        }
+    }
+
+    fn log_bytes(&self) -> u64 {
+        let storage = self.raft().storage();
+
+        storage.payload_bytes(storage.own_snapshot().index, storage.last_index())
     }
 
     fn is_voter(&self) -> bool {
@@ -267,13 +344,13 @@ impl<S: Service, T> Member<S, T> {
     /// The member must stop: its disk has failed, it was removed, or it has lost entries.
     pub fn turn(
         &mut self,
-        inputs: impl IntoIterator<Item = Input<S, T>>,
+        inputs: impl IntoIterator<Item = Input<T>>,
         disk: &mut impl Disk,
         now: Duration,
     ) -> Result<Vec<Output<T>>, Error> {
         for input in inputs {
             match input {
-                Input::Request(token, request) => self.request(token, request),
+                Input::Request(token, request) => self.request(token, request, disk)?,
                 Input::Message(from, message) => {
                     self.receive(&from, message).or_else(|error| rollback::record(disk, error))?;
                 }
@@ -290,15 +367,26 @@ impl<S: Service, T> Member<S, T> {
         Ok(std::mem::take(&mut self.outputs))
     }
 
-    fn request(&mut self, token: T, request: Request) {
+    fn request(&mut self, token: T, request: Request, disk: &impl DiskRead) -> Result<(), Error> {
         if let Err(refusal) = self.check(&request) {
-            return self.respond(token, Err(refusal));
+            self.respond(token, Err(refusal));
+            return Ok(());
         }
+
+        let read = |query, seen| Ordered::Read(Read { query, seen });
 
         match request {
             Request::Status => self.respond(token, Ok(Reply::Status(self.status()))),
-            Request::Query(query) => self.pending.add_read(token, Some(query), self.tick),
-            Request::Members => self.pending.add_read(token, None, self.tick),
+            Request::Query(query) => self.pending.add_read(token, read(query, None), self.tick),
+            Request::Wait(query, seen) => {
+                self.pending.add_read(token, read(query, Some(seen)), self.tick);
+            }
+            Request::Members => self.pending.add_read(token, Ordered::Members, self.tick),
+            Request::Snapshot => self.pending.add_read(token, Ordered::Snapshot, self.tick),
+            Request::ReadSnapshot(id, offset) => {
+                let result = self.read_snapshot(disk, id, offset)?;
+                self.respond(token, result);
+            }
             Request::Write(write) => {
                 self.outgoing.push(write.clone());
 
@@ -311,23 +399,32 @@ impl<S: Service, T> Member<S, T> {
                 self.pending.add_change(token, change, self.tick);
             }
         }
+        Ok(())
     }
 
-    /// A command that no member can decode would stop them all, so it must not reach the log.
     fn check(&self, request: &Request) -> Result<(), Refusal> {
         if let Request::Status = request {
             return Ok(());
         }
         self.pending.check_room()?;
+        let is_disputed = self.tick < self.disputed_until;
 
         match request {
             _ if self.is_held_up_by_disk() => Err(Refusal::DiskStalled),
-            Request::Write(Write { command: bytes, .. }) | Request::Query(bytes)
+            Request::Write(_) | Request::Query(_) | Request::Wait(..) if is_disputed => {
+                Err(Refusal::Disputed)
+            }
+            Request::Snapshot if is_disputed => {
+                Err(Refusal::Unsavable(Refusal::Disputed.to_string()))
+            }
+            Request::Write(Write { command: bytes, .. })
+            | Request::Query(bytes)
+            | Request::Wait(bytes, _)
                 if bytes.len() > REQUEST_BYTES_MAX =>
             {
                 Err(Refusal::RequestTooLarge)
             }
-            Request::Write(write) => decode_request::<S::Command>(&write.command).map(drop),
+            Request::Wait(..) => self.pending.check_room_for_wait(),
             _ => Ok(()),
         }
     }
@@ -348,6 +445,10 @@ impl<S: Service, T> Member<S, T> {
                     changes.on_response(from.id, self.tick);
                 }
                 self.replica.step(message)?;
+
+                if from.id == self.raft().leader() {
+                    self.heard_leader_at = self.tick;
+                }
             }
             PeerMessage::Forward(writes) if self.changes.is_some() => {
                 writes.into_iter().for_each(|write| self.outgoing.push(write));
@@ -357,60 +458,11 @@ impl<S: Service, T> Member<S, T> {
                     changes.request(from.id, change, self.tick);
                 }
             }
-            PeerMessage::Time(term, time) => self.announced_time = Some((term, time)),
+            PeerMessage::Poll(poll) => self.on_poll(from.id, poll),
+            PeerMessage::Report(report) => self.on_report(from.id, *report),
             PeerMessage::Forward(_) | PeerMessage::Probe => {}
         }
         Ok(())
-    }
-
-    /// The next job. The host runs it, on any thread, and passes its result to a turn. A query
-    /// waits until the host `has_room` for its answer.
-    pub fn take_job(&mut self, has_room: impl Fn(&T) -> bool) -> Option<Job<S>> {
-        if !self.replica.has_state() {
-            return None;
-        }
-
-        let task = if self.have_queries_priority {
-            self.take_queries(has_room).or_else(|| self.replica.take_job().map(Task::Replica))
-        } else {
-            self.replica.take_job().map(Task::Replica).or_else(|| self.take_queries(has_room))
-        }?;
-
-        self.have_queries_priority = matches!(task, Task::Replica(_));
-
-        let job = Job(task);
-        self.own_job_since = (job.kind() != "apply").then_some(self.tick);
-        Some(job)
-    }
-
-    fn take_queries(&mut self, has_room: impl Fn(&T) -> bool) -> Option<Task<S>> {
-        let queries = Some(self.pending.begin_queries(has_room)).filter(|all| !all.is_empty())?;
-        let state = self.replica.lend_state().expect("the caller has seen the state");
-
-        Some(Task::Queries { state, queries })
-    }
-
-    fn finish_job(&mut self, finished: FinishedJob<S>, now: Duration) -> Result<(), Error> {
-        self.own_job_since = None;
-        self.tried_successors.clear();
-
-        match finished.0 {
-            Outcome::Replica(finished) => {
-                let mut events = Vec::new();
-                self.replica.finish_job(finished, &mut events)?;
-                self.handle_events(events, now)
-            }
-            Outcome::Answers { state, answers } => {
-                self.replica.return_state(state);
-
-                for (token, answer) in
-                    self.pending.finish_queries(answers.len()).into_iter().zip(answers)
-                {
-                    self.respond(token, answer.map(Reply::Value));
-                }
-                Ok(())
-            }
-        }
     }
 
     fn poll(&mut self, disk: &mut impl Disk, now: Duration) -> Result<(), Error> {
@@ -418,7 +470,7 @@ impl<S: Service, T> Member<S, T> {
         if now >= self.next_tick_at {
             self.next_tick_at = now + self.settings.heartbeat;
             self.on_tick();
-            self.announce_time(now);
+            self.poll_members(now);
         }
 
         // An earlier leader's count may be ahead of the time that the log has by now.
@@ -434,6 +486,7 @@ impl<S: Service, T> Member<S, T> {
             let mut events = Vec::new();
             self.replica.poll_without_jobs(disk, &mut events)?;
             self.handle_events(events, now)?;
+            self.watch_snapshot()?;
 
             // What was applied may allow further proposals.
             self.send_requests(now);
@@ -442,13 +495,9 @@ impl<S: Service, T> Member<S, T> {
             }
         }
 
-        let snapshot_index = self.raft().storage().own_snapshot().index;
-        if std::mem::replace(&mut self.snapshot_index, snapshot_index) != snapshot_index {
-            self.outputs.push(Output::SnapshotSaved(snapshot_index));
-        }
-
         if self.changes.is_some() && self.replica.has_state() {
-            self.expiry.check(&self.replica.state().records.sessions, self.position, self.tick);
+            let records = &self.replica.state().records;
+            self.expiry.check(&records.sessions, records.position, self.tick);
         }
         Ok(())
     }
@@ -467,24 +516,25 @@ impl<S: Service, T> Member<S, T> {
             self.respond(token, Err(refusal));
         }
 
+        // Another member may know of changes that this one does not get.
+        let is_cut_off = self.leader().is_none() || self.is_held_up_by_disk();
+        for token in self.pending.take_ended_waits(self.tick, is_cut_off) {
+            self.respond(token, Ok(Reply::Unchanged));
+        }
+
+        // A client whose request is refused here sends it again, and then learns of the dispute.
+        if is_cut_off || self.tick < self.disputed_until {
+            for token in self.pending.take_snapshots(u64::MAX) {
+                self.respond(token, Err(Refusal::Unavailable));
+            }
+        }
+
         let own_id = self.identity.member.id;
         if !self.is_voter() && self.tick.is_multiple_of(PROBE_TICKS) {
             let others = self.roster.members.iter().map(|member| NodeId(member.id));
             let others = others.filter(|id| *id != own_id);
             self.outputs.extend(others.map(|id| Output::Send(id, PeerMessage::Probe)));
         }
-    }
-
-    /// Without this, a member that has restarted would not know for how long the group was idle.
-    fn announce_time(&mut self, now: Duration) {
-        let raft = self.replica.raft();
-        if !self.tick.is_multiple_of(ANNOUNCEMENT_TICKS) || !can_read_clock(raft) {
-            return;
-        }
-
-        let time = PeerMessage::Time(raft.term(), self.clock.read(raft.term(), now));
-        let others = raft.progress().map(|(id, _)| id).filter(|id| *id != raft.id());
-        self.outputs.extend(others.map(|id| Output::Send(id, time.clone())));
     }
 
     /// Passes the requests on: to Raft, or to the leader.
@@ -512,7 +562,8 @@ impl<S: Service, T> Member<S, T> {
         }
 
         if self.changes.is_some() {
-            self.propose_writes(now);
+            self.begin_leading_if_due();
+            self.propose(now);
             self.decide_changes();
             return;
         }
@@ -526,6 +577,8 @@ impl<S: Service, T> Member<S, T> {
     fn on_leader_changed(&mut self) {
         let raft = self.replica.raft();
         self.changes = raft.is_leader().then(|| Changes::new(raft, self.tick));
+        self.leading = None;
+        self.checkpoints.has_turn = false;
         self.expiry = Expiry::new(self.settings.retention_ticks);
 
         self.outputs.push(Output::LeaderChanged);
@@ -535,27 +588,6 @@ impl<S: Service, T> Member<S, T> {
 
         for change in self.pending.changes().cloned().collect::<Vec<_>>() {
             self.send_change(change);
-        }
-    }
-
-    fn propose_writes(&mut self, now: Duration) {
-        let raft = self.replica.raft_mut();
-        let term = raft.term();
-
-        if !can_read_clock(raft) || !raft.leader_transferee().is_none() {
-            return;
-        }
-
-        while raft.uncommitted_bytes() < UNAPPLIED_BYTES_MAX
-            && let Some(mut writes) = self.outgoing.take_batch()
-        {
-            self.expiry.add_releases(&mut writes);
-
-            let time = self.clock.read(term, now);
-            let batch = Batch { time, clients_max: self.settings.clients_max, writes };
-
-            // A batch that is dropped is like one that is lost: its clients try again.
-            let _ = raft.propose(batch.encode());
         }
     }
 
@@ -588,92 +620,19 @@ impl<S: Service, T> Member<S, T> {
         }
     }
 
-    fn handle_events(
-        &mut self,
-        events: Vec<Event<Result<AppliedBatch, RestoreError>>>,
-        now: Duration,
-    ) -> Result<(), Error> {
-        let position_before = self.position;
-        let mut confirmed_round = None;
-        let mut has_new_members = false;
-
-        for event in events {
-            match event {
-                Event::Send(message) => {
-                    self.outputs.push(Output::Send(message.to, PeerMessage::Raft(message)));
-                }
-                Event::Applied { command, output, .. } => {
-                    self.on_applied(command, output.map_err(Error::UnknownCommand)?);
-                }
-                Event::Readable(round) => confirmed_round = confirmed_round.max(Some(round)),
-                Event::MembersChanged => has_new_members = true,
-                Event::SnapshotInstalled(index) => {
-                    has_new_members = true;
-                    self.snapshot_index = index;
-                    self.outputs.push(Output::SnapshotInstalled(index));
-
-                    // The snapshot may include a write, and a later copy of it may be refused. Its
-                    // client must not take that for the result of a first attempt.
-                    for token in self.pending.take_all_writes() {
-                        self.respond(token, Err(Refusal::Unavailable));
-                    }
-                }
-                Event::TransferFailed { to, error } => {
-                    self.outputs.push(Output::TransferFailed(to, error));
-                }
-            }
-        }
-
-        if self.replica.has_state() {
-            let records = &self.replica.state().records;
-            self.position = records.position;
-
-            if self.position != position_before {
-                self.clock.observe(records.time, self.replica.raft().term(), now);
-            }
-        }
-
-        if has_new_members {
-            self.update_roster();
-        }
-        if let Some(round) = confirmed_round {
-            for token in self.pending.confirm(round) {
-                self.respond(token, Ok(Reply::Status(self.status())));
-            }
-        }
-        Ok(())
-    }
-
-    fn on_applied(&mut self, batch: Bytes, applied: AppliedBatch) {
-        let AppliedBatch { position, results } = applied;
-        self.position = position;
-
-        let values = results.iter().map(|(_, result)| result.clone()).collect();
-        self.outputs.push(Output::Applied { position, batch, results: values });
-
-        for (id, result) in results {
-            if let Some(token) = self.pending.take_write(id) {
-                self.respond(token, result.map(Reply::Value));
-            }
-        }
-    }
-
-    fn update_roster(&mut self) {
-        let Replicated { records, .. } = self.replica.state();
-        let newer = Roster::new(&self.identity.group, self.replica.raft(), records);
-
-        self.roster.update(newer);
-        self.outputs.push(Output::MembersChanged);
-    }
-
     fn respond(&mut self, token: T, result: Result<Reply, Refusal>) {
-        self.outputs.push(Output::Respond(token, Response { position: self.position, result }));
+        self.outputs.push(Output::Respond(token, Response { position: self.position(), result }));
     }
 }
 
-/// The time must not fall, so a leader must first apply the batches of earlier terms.
-fn can_read_clock(raft: &RawNode) -> bool {
-    raft.is_leader() && raft.term_at(raft.applied()) == Some(raft.term())
+/// Refuses a log with a committed upgrade that the program lacks, before the member takes any part.
+fn check_version_of_log(raft: &RawNode, program: &Program) -> Result<(), Error> {
+    let committed = (raft.first_index().0..=raft.committed().0).rev();
+    let mut entries = committed.filter_map(|index| raft.entry(Index(index)));
+    let Some(last) = entries.find(|entry| is_command(entry)) else { return Ok(()) };
+
+    let batch = Batch::decode(&last.data).map_err(Error::UnknownCommand)?;
+    program.version(batch.version).map(drop)
 }
 
 fn replica_options(identity: &Identity, settings: &Settings) -> Options {

@@ -6,10 +6,11 @@
 use bytes::Bytes;
 use norn_raft::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Snapshot, Term, codec};
 use norn_storage::snap_file::SnapName;
-use norn_storage::wal::{InspectedWal, Wal, WalHardState, WalPosition, WalSnapshot};
+use norn_storage::wal::{InspectedWal, Save, Wal, WalHardState, WalPosition, WalSnapshot};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
 use crate::error::Error;
+use crate::log_writer::{wal_record, wal_state};
 use crate::options::Options;
 use crate::{snapshot_files as files, wal_end};
 
@@ -37,15 +38,46 @@ pub(crate) fn check_is_empty(disk: &impl DiskRead) -> Result<(), Error> {
 }
 
 pub(crate) fn create(disk: &mut impl Disk, options: &Options) -> Result<(), Error> {
+    create_wal(disk, options).map(drop)
+}
+
+fn create_wal(disk: &mut impl Disk, options: &Options) -> Result<Wal, Error> {
     check_is_empty(disk)?;
 
     disk.execute(&DiskOp::MakeDir { dir: files::dir() })?;
     disk.execute(&DiskOp::SyncDir { dir: FileName::new("") })?;
-    Wal::create(disk, FileName::new(WAL_DIR), owner(options.id), options.wal)?;
-    Ok(())
+    Ok(Wal::create(disk, FileName::new(WAL_DIR), owner(options.id), options.wal)?)
 }
 
-pub(crate) fn open(disk: &mut impl Disk, options: &Options) -> Result<Recovered, Error> {
+/// Creates a member whose log begins after `snapshot`.
+pub(crate) fn create_at(
+    disk: &mut impl Disk,
+    options: &Options,
+    mut snapshot: Snapshot,
+) -> Result<(), Error> {
+    let mut wal = create_wal(disk, options)?;
+
+    let data = std::mem::take(&mut snapshot.data);
+    let mut ops = files::save(&snapshot, files::encode(Snapshot { data, ..snapshot.clone() }));
+
+    let state = HardState { term: snapshot.term, vote: NodeId::NONE, commit: snapshot.index };
+    wal.skip_to(&wal_record(&snapshot), wal_state(state), &mut ops);
+    wal.append(&Save { entries: &[], state: None, snapshot: None, sync: true }, &mut ops);
+
+    Ok(ops.iter().try_for_each(|op| disk.execute(op))?)
+}
+
+/// The snapshot and the later entries of the member `id`. It changes no file.
+pub(crate) fn read(disk: &impl DiskRead, id: NodeId) -> Result<(Snapshot, Vec<Entry>), Error> {
+    let (snapshot, _, inspected) = inspect(disk, id)?;
+    let entries = inspected.replay().entries.iter();
+
+    let entries = entries.map(|entry| codec::decode_entry(entry.data.clone()));
+    Ok((snapshot, entries.collect::<Result<_, _>>()?))
+}
+
+/// The snapshot, which may be empty, the length of its file, and the log.
+fn inspect(disk: &impl DiskRead, id: NodeId) -> Result<(Snapshot, u64, InspectedWal), Error> {
     let dir = FileName::new(WAL_DIR);
     if !Wal::exists(disk, &dir)? {
         check_is_empty(disk).map_err(|_| Error::MissingLog)?;
@@ -58,23 +90,28 @@ pub(crate) fn open(disk: &mut impl Disk, options: &Options) -> Result<Recovered,
         Some(WalSnapshot { index, term, .. }) => {
             files::read(disk, &SnapName { term, index }.file(&files::dir()))?
         }
-        None => {
-            let voters = options.initial_voters.clone();
-            let conf_state = ConfState { voters, ..ConfState::default() };
-            (Snapshot { conf_state, ..Snapshot::default() }, 0)
-        }
+        None => (Snapshot::default(), 0),
     };
     let start = WalPosition { index: snapshot.index.0, term: snapshot.term.0 };
 
-    // Opening may write, so check the owner first. Another member's log must stay intact.
     let inspected = InspectedWal::read(disk, &dir, start)?;
-    if inspected.replay().metadata != owner(options.id) {
-        return Err(Error::ForeignLog(options.id));
+    if inspected.replay().metadata != owner(id) {
+        return Err(Error::ForeignLog(id));
     }
     if let Some(end) = wal_end::read(disk)?
         && !inspected.contains(disk, end)?
     {
         return Err(Error::ShortenedLog);
+    }
+    Ok((snapshot, snapshot_bytes, inspected))
+}
+
+pub(crate) fn open(disk: &mut impl Disk, options: &Options) -> Result<Recovered, Error> {
+    // Opening may write, so the owner is checked first. Another member's log must stay intact.
+    let (mut snapshot, snapshot_bytes, inspected) = inspect(disk, options.id)?;
+    if snapshot.is_empty() {
+        let voters = options.initial_voters.clone();
+        snapshot.conf_state = ConfState { voters, ..ConfState::default() };
     }
 
     let (wal, replay) = Wal::open_inspected(disk, inspected, options.wal)?;

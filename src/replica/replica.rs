@@ -39,6 +39,7 @@ pub struct Replica<M> {
     /// Confirmed reads whose index is not applied yet.
     reads: Vec<ReadState>,
     snapshots: Snapshots<M>,
+    on_change: fn(&mut M, &ConfChange),
 }
 
 impl<M: StateMachine> Replica<M> {
@@ -56,6 +57,45 @@ impl<M: StateMachine> Replica<M> {
 
     /// Recovers the member from `disk`. An empty disk is an error.
     pub fn open(disk: &mut impl Disk, options: &Options) -> Result<Replica<M>, Error> {
+        let restore = |snapshot: Option<&[u8]>| match snapshot {
+            Some(snapshot) => M::restore(snapshot).map_err(Error::Restore),
+            None => Ok(M::default()),
+        };
+
+        Replica::open_with(disk, options, restore, M::on_change)
+    }
+
+    /// Does the work that the other methods have caused. Returns the messages to send, the applied
+    /// commands and the completed reads.
+    ///
+    /// It submits its writes to the disk. If that completes them later, call this method again.
+    pub fn poll(&mut self, disk: &mut impl Disk) -> Result<Vec<Event<M::Output>>, Error> {
+        let mut events = Vec::new();
+
+        loop {
+            self.poll_without_jobs(disk, &mut events)?;
+            self.request_snapshot_if_due();
+
+            let Some(job) = self.take_job() else { return Ok(events) };
+            let finished = job.run(
+                disk,
+                |state, entry| Ok(state.apply(&entry.data)),
+                |state| Some(state.save()),
+                |snapshot| M::restore(snapshot).map_err(Error::Restore),
+            );
+            self.finish_job(finished, &mut events)?;
+        }
+    }
+}
+
+impl<M> Replica<M> {
+    /// `restore` gets the newest snapshot, if there is one.
+    pub(crate) fn open_with(
+        disk: &mut impl Disk,
+        options: &Options,
+        restore: impl FnOnce(Option<&[u8]>) -> Result<M, Error>,
+        on_change: fn(&mut M, &ConfChange),
+    ) -> Result<Replica<M>, Error> {
         let config = options.raft_config()?;
 
         // A replica that has failed on this disk may have left completions behind.
@@ -65,11 +105,7 @@ impl<M: StateMachine> Replica<M> {
             recovery::open(disk, options)?;
 
         let data = std::mem::take(&mut snapshot.data);
-        let state = if snapshot.is_empty() {
-            M::default()
-        } else {
-            M::restore(&data).map_err(Error::Restore)?
-        };
+        let state = restore((!snapshot.is_empty()).then_some(&data))?;
 
         Ok(Replica {
             state_index: snapshot.index,
@@ -80,6 +116,7 @@ impl<M: StateMachine> Replica<M> {
             applying: Vec::new(),
             reads: Vec::new(),
             snapshots: Snapshots::new(options, snapshot_bytes),
+            on_change,
         })
     }
 
@@ -163,21 +200,6 @@ impl<M: StateMachine> Replica<M> {
         self.raft.read_index(context.into());
     }
 
-    /// Does the work that the other methods have caused. Returns the messages to send, the applied
-    /// commands and the completed reads.
-    ///
-    /// It submits its writes to the disk. If that completes them later, call this method again.
-    pub fn poll(&mut self, disk: &mut impl Disk) -> Result<Vec<Event<M::Output>>, Error> {
-        let mut events = Vec::new();
-
-        loop {
-            self.poll_without_jobs(disk, &mut events)?;
-
-            let Some(job) = self.take_job() else { return Ok(events) };
-            self.finish_job(job.run(disk), &mut events)?;
-        }
-    }
-
     /// The next job, if one is due and the last is finished. Call it right after a poll.
     pub(crate) fn take_job(&mut self) -> Option<Job<M>> {
         if !self.has_state() {
@@ -209,22 +231,22 @@ impl<M: StateMachine> Replica<M> {
         self.state_index = index;
     }
 
-    pub(crate) fn finish_job(
+    pub(crate) fn finish_job<O>(
         &mut self,
-        finished: FinishedJob<M>,
-        events: &mut Vec<Event<M::Output>>,
+        finished: FinishedJob<M, O>,
+        events: &mut Vec<Event<O>>,
     ) -> Result<(), Error> {
         match finished.0 {
             Outcome::Applied { state, events: applied } => {
                 self.return_state(state);
-                events.extend(applied);
+                events.extend(applied?);
 
                 let responses = std::mem::take(&mut self.applying);
                 self.deliver(responses, events)
             }
-            Outcome::Encoded { state, snapshot, content } => {
+            Outcome::Encoded { state, file } => {
                 self.return_state(state);
-                self.save_snapshot(snapshot, content);
+                self.finish_encoding(file);
                 Ok(())
             }
             Outcome::Decoded(decoded) => self.on_decoded(decoded),
@@ -232,10 +254,10 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Like [`Replica::poll`], but leaves the commands and the snapshots to the caller's jobs.
-    pub(crate) fn poll_without_jobs(
+    pub(crate) fn poll_without_jobs<O>(
         &mut self,
         disk: &mut impl Disk,
-        events: &mut Vec<Event<M::Output>>,
+        events: &mut Vec<Event<O>>,
     ) -> Result<(), Error> {
         loop {
             while self.raft.has_ready() {
@@ -256,7 +278,7 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    fn handle_ready(&mut self, events: &mut Vec<Event<M::Output>>) {
+    fn handle_ready<O>(&mut self, events: &mut Vec<Event<O>>) {
         let ready = self.raft.ready();
         self.reads.extend(ready.read_states);
 
@@ -284,11 +306,11 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Tells Raft what has become durable, and releases the messages that have waited for it.
-    fn on_log_written(
+    fn on_log_written<O>(
         &mut self,
         disk: &impl Disk,
         write: LogWrite,
-        events: &mut Vec<Event<M::Output>>,
+        events: &mut Vec<Event<O>>,
     ) -> Result<(), Error> {
         self.raft.storage_mut().set_hard_state(write.state);
 
@@ -304,10 +326,10 @@ impl<M: StateMachine> Replica<M> {
         write.own_snapshot.map_or(Ok(()), |snapshot| self.compact(disk, snapshot))
     }
 
-    fn deliver(
+    fn deliver<O>(
         &mut self,
         responses: Vec<Message>,
-        events: &mut Vec<Event<M::Output>>,
+        events: &mut Vec<Event<O>>,
     ) -> Result<(), Error> {
         for response in responses {
             if response.to == self.raft.id() {
@@ -320,7 +342,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Applies the committed entries before the next command.
-    fn apply_changes(&mut self, events: &mut Vec<Event<M::Output>>) -> Result<(), Error> {
+    fn apply_changes<O>(&mut self, events: &mut Vec<Event<O>>) -> Result<(), Error> {
         while self.has_state()
             && let Some((entry, _)) = self.committed.front().filter(|(next, _)| !is_command(next))
         {
@@ -341,16 +363,16 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    fn apply_change(&mut self, change: &ConfChange, events: &mut Vec<Event<M::Output>>) {
+    fn apply_change<O>(&mut self, change: &ConfChange, events: &mut Vec<Event<O>>) {
         // Raft refuses only the removal of the last voter, and then on every member.
         if self.raft.apply_conf_change(&change.to_v2()).is_ok() {
-            self.state.as_mut().expect("no job has the state").on_change(change);
+            (self.on_change)(self.state.as_mut().expect("no job has the state"), change);
             events.push(Event::MembersChanged);
         }
     }
 
     /// Adds an event for each confirmed read whose index has been applied.
-    fn release_reads(&mut self, events: &mut Vec<Event<M::Output>>) {
+    fn release_reads<O>(&mut self, events: &mut Vec<Event<O>>) {
         let applied = self.raft.applied();
         let seed = self.raft.config().seed.to_le_bytes();
 
@@ -366,6 +388,6 @@ impl<M: StateMachine> Replica<M> {
 }
 
 /// A new leader's first entry is empty, and so is a membership change that it has dropped.
-fn is_command(entry: &Entry) -> bool {
+pub(crate) fn is_command(entry: &Entry) -> bool {
     entry.kind == EntryKind::Normal && !entry.data.is_empty()
 }

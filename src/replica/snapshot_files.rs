@@ -32,9 +32,12 @@ pub(crate) fn name_of(snapshot: &Snapshot) -> FileName {
 pub(crate) fn read(disk: &impl DiskRead, file: &FileName) -> Result<(Snapshot, u64), Error> {
     // A read stops at the end of the file, so this reads the whole file.
     let content = disk.read_at(file, 0, usize::MAX)?;
-    let encoded = snap_file::decode(file, &content)?;
 
-    Ok((codec::decode_snapshot(encoded)?, content.len() as u64))
+    Ok((decode(file, &content)?, content.len() as u64))
+}
+
+pub(crate) fn decode(file: &FileName, content: &Bytes) -> Result<Snapshot, Error> {
+    Ok(codec::decode_snapshot(snap_file::decode(file, content)?)?)
 }
 
 /// The content of a snapshot's file.

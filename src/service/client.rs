@@ -1,5 +1,6 @@
 //! Requests to a group, with retries.
 
+mod backup;
 mod endpoints;
 mod multiplexer;
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_replica::member::{
     Change, ClientSession, Group, MemberStatus, REQUEST_BYTES_MAX, Refusal, Reply, Request,
-    Response, Status, WriteId, decode_value, encode_value,
+    Response, Seen, Status, WriteId, decode_value, encode_value,
 };
 use norn_replica::{NodeId, Service};
 use tokio::sync::{mpsc, oneshot};
@@ -53,6 +54,9 @@ struct Session {
     /// When a quorum has last confirmed the session's position.
     confirmed_at: Option<Instant>,
 }
+
+/// The position of the member that has replied, and its reply.
+type Replied = (u64, Reply);
 
 /// An attempt without a result.
 struct Failure {
@@ -147,7 +151,7 @@ impl<S: Service> Client<S> {
             match self.count_attempts(Request::Write(write), began_at).await {
                 (Err(CallError::Refused(refusal)), attempts)
                     if ClientSession::may_begin_again(&refusal, attempts) => {}
-                (reply, _) => return decode_reply(reply?),
+                (reply, _) => return decode_reply(reply?.1),
             }
         }
     }
@@ -159,7 +163,37 @@ impl<S: Service> Client<S> {
     pub async fn query(&self, query: S::Query) -> Result<S::Answer, CallError> {
         let request = Request::Query(encode_request(&query)?);
 
-        decode_reply(self.call(request, Instant::now()).await?)
+        decode_reply(self.call(request, Instant::now()).await?.1)
+    }
+
+    /// Waits until `accept` returns something for the answer to a query. It gets the present
+    /// answer, and then each other one, as soon as the member has it. Changes that follow each
+    /// other quickly may arrive as one. A failover loses none.
+    ///
+    /// The wait has no timeout. Drop it to end it.
+    ///
+    /// # Errors
+    /// No majority was reached for as long as the client's timeout, or the query was refused.
+    pub async fn wait<T>(
+        &self,
+        query: S::Query,
+        mut accept: impl FnMut(S::Answer) -> Option<T>,
+    ) -> Result<T, CallError> {
+        let query = encode_request(&query)?;
+        let mut request = Request::Query(query.clone());
+
+        loop {
+            let (position, answer) = match self.call_without_deadline(&request).await? {
+                (position, Reply::Value(answer)) => (position, answer),
+                (_, Reply::Unchanged) => continue,
+                _ => return Err(unexpected_reply()),
+            };
+
+            if let Some(accepted) = accept(decode_value(&answer)?) {
+                return Ok(accepted);
+            }
+            request = Request::Wait(query.clone(), Seen::new(position, &answer));
+        }
     }
 
     /// The group's current members.
@@ -192,21 +226,38 @@ impl<S: Service> Client<S> {
     }
 
     pub(crate) async fn change(&self, change: Change) -> Result<Group, CallError> {
-        match self.call(Request::Change(change), Instant::now()).await? {
+        match self.call(Request::Change(change), Instant::now()).await?.1 {
             Reply::Changed(group) => Ok(group),
             _ => Err(unexpected_reply()),
         }
     }
 
     async fn request_status(&self, request: Request) -> Result<Status, CallError> {
-        match self.call(request, Instant::now()).await? {
+        match self.call(request, Instant::now()).await?.1 {
             Reply::Status(status) => Ok(status),
             _ => Err(unexpected_reply()),
         }
     }
 
-    async fn call(&self, request: Request, began_at: Instant) -> Result<Reply, CallError> {
+    async fn call(&self, request: Request, began_at: Instant) -> Result<Replied, CallError> {
         self.count_attempts(request, began_at).await.0
+    }
+
+    /// For a request that a sound member may hold for long. The timeout begins at a failure, and
+    /// ends once a majority has been reached again.
+    async fn call_without_deadline(&self, request: &Request) -> Result<Replied, CallError> {
+        loop {
+            let failure = match self.shared.attempt(request).await {
+                Ok(replied) => return Ok(replied),
+                Err(failure) => failure,
+            };
+            if failure.is_final {
+                return Err(failure.error);
+            }
+
+            tokio::time::sleep(BACKOFF_MAX).await;
+            self.call(Request::Members, Instant::now()).await?;
+        }
     }
 
     /// Sends a request until it has a result. Also returns how often a member may have taken it.
@@ -214,7 +265,7 @@ impl<S: Service> Client<S> {
         &self,
         request: Request,
         began_at: Instant,
-    ) -> (Result<Reply, CallError>, u64) {
+    ) -> (Result<Replied, CallError>, u64) {
         let mut last = CallError::Refused(Refusal::Unavailable);
         let mut attempts = 0;
 
@@ -255,7 +306,7 @@ impl Shared {
         self.session.lock().expect("no holder of this lock panics")
     }
 
-    async fn attempt(&self, request: &Request) -> Result<Reply, Failure> {
+    async fn attempt(&self, request: &Request) -> Result<Replied, Failure> {
         let Response { position, result } = match &self.route {
             Route::Remote(endpoints) => endpoints.call(request).await?,
             Route::Local(inputs) => {
@@ -279,7 +330,7 @@ impl Shared {
             session.writes.observe(position);
             session.confirmed_at = Some(Instant::now());
         }
-        Ok(result?)
+        Ok((position, result?))
     }
 }
 
@@ -304,7 +355,9 @@ fn encode_request(value: &impl serde::Serialize) -> Result<Bytes, CallError> {
     Ok(encoded.into())
 }
 
-fn decode_reply<T: serde::de::DeserializeOwned>(reply: Reply) -> Result<T, CallError> {
+fn decode_reply<T: serde::Serialize + serde::de::DeserializeOwned>(
+    reply: Reply,
+) -> Result<T, CallError> {
     match reply {
         Reply::Value(value) => Ok(decode_value(&value)?),
         _ => Err(unexpected_reply()),

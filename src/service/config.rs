@@ -24,6 +24,7 @@ pub struct Config {
     pub(crate) may_be_insecure: bool,
     pub(crate) heartbeat: Duration,
     pub(crate) snapshot_entries: Option<u64>,
+    pub(crate) accepts_other_results: bool,
 }
 
 impl Config {
@@ -41,6 +42,7 @@ impl Config {
             may_be_insecure: false,
             heartbeat: Duration::from_millis(100),
             snapshot_entries: None,
+            accepts_other_results: false,
         }
     }
 
@@ -85,11 +87,20 @@ impl Config {
         Config { heartbeat, ..self }
     }
 
-    /// The entries of the log between two snapshots, 10,000 by default. An entry has all commands
-    /// that the leader has taken at once.
+    /// The entries of the log after which a snapshot is due, however large the state is. An entry
+    /// has all commands that the leader has taken at once. By default it is due after 10,000, if
+    /// they have half the size of the state.
     #[must_use]
     pub fn snapshot_entries(self, entries: u64) -> Config {
         Config { snapshot_entries: Some(entries), ..self }
+    }
+
+    /// Lets [`Server::recover`](crate::Server::recover) go on although this program replays the
+    /// source to other outputs, or to another state, than its group had. What clients were told may
+    /// then no longer be true.
+    #[must_use]
+    pub fn accept_other_results(self) -> Config {
+        Config { accepts_other_results: true, ..self }
     }
 
     /// How this member finds the others.

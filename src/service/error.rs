@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use norn_replica::Difference;
 use norn_replica::member::{DecodeError, EncodeError, Refusal};
 
 /// Why a server has not started, or has stopped.
@@ -17,7 +18,7 @@ pub enum ServerError {
         .0.display()
     )]
     NoMember(PathBuf),
-    /// The member's files cannot be used, or it was removed from its group.
+    /// The member's files or a backup cannot be used, or the member has had to leave its group.
     #[error("{}: {source}", dir.display())]
     Member {
         /// The member's directory.
@@ -25,7 +26,7 @@ pub enum ServerError {
         /// The cause.
         source: norn_replica::Error,
     },
-    /// The directory cannot be created or locked.
+    /// The directory cannot be created or locked, or a backup cannot be read.
     #[error("{}: {source}", dir.display())]
     Directory {
         /// The member's directory.
@@ -46,8 +47,9 @@ pub enum ServerError {
     WildcardAddress(String),
     /// The directory belongs to a member with another address.
     #[error(
-        "{}: this is the directory of the member at {stored}, not at {given}. To move a member, \
-         let a new one join, and remove the old one",
+        "{}: this is the directory of the member at {stored}, not at {given}. While its group \
+         has a majority, join with an empty directory, and remove the old address. If all addresses \
+         have changed, recover a new group from the most recent directory",
         dir.display()
     )]
     OtherAddress {
@@ -97,6 +99,29 @@ pub enum ServerError {
          instead of creating another"
     )]
     GroupExists(String),
+    /// A recovery would begin a second group beside one that serves.
+    #[error(
+        "the group at {0} has a majority, so nothing is recovered. Join it with an empty directory, \
+         or stop all its members first"
+    )]
+    GroupServes(String),
+    /// A recovery would lose writes that a running member has.
+    #[error(
+        "the member at {0} has later entries than this source. Stop it, and recover from its directory"
+    )]
+    NewerSurvivor(String),
+    /// A recovery would change what has happened.
+    #[error(
+        "{}: this program does not arrive at what the group had: {difference}. Use the group's \
+         program or another source, or call Config::accept_other_results",
+        path.display()
+    )]
+    OtherResults {
+        /// The backup or the directory.
+        path: PathBuf,
+        /// The first sign of it.
+        difference: Difference,
+    },
     /// An earlier run has stopped with [`ServerError::GroupExists`].
     #[error(
         "{}: this group was created at the address of another group's member. Join that group with \
@@ -175,6 +200,14 @@ pub enum CallError {
     /// The server of this handle has stopped. A command may have taken effect.
     #[error("this member has stopped")]
     Stopped,
+    /// A backup cannot be written. An earlier one is unchanged.
+    #[error("{}: {source}", file.display())]
+    File {
+        /// The backup.
+        file: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
     /// The request was not sent.
     #[error("cannot encode the request: {0}")]
     Encode(#[from] EncodeError),
@@ -213,6 +246,9 @@ pub enum ConnectionError {
     /// The member is not in the group that was expected.
     #[error("the member belongs to another group")]
     OtherGroup,
+    /// The other member runs Norn 0.6.0, whose log this release cannot share.
+    #[error("the member at {0} runs Norn 0.6.0. Restart it with this release")]
+    EarlierRelease(String),
     /// Another member of the group has the address now.
     #[error("a new member has this address")]
     OtherMember,
@@ -226,7 +262,10 @@ impl ConnectionError {
     pub(crate) fn is_permanent(&self) -> bool {
         use ConnectionError::*;
 
-        matches!(self, Address | Tls(_) | BadFrame | OtherGroup | NoMemberCertificate(_))
+        matches!(
+            self,
+            Address | Tls(_) | BadFrame | OtherGroup | EarlierRelease(_) | NoMemberCertificate(_)
+        )
     }
 }
 

@@ -50,14 +50,17 @@ mod client;
 mod config;
 mod error;
 mod input;
+mod saved;
 mod server;
+mod threads;
 mod tls;
 mod wire;
 
 pub use client::Client;
 pub use config::Config;
 pub use error::{CallError, ConnectionError, ServerError, TlsError};
-pub use norn_replica::Service;
 pub use norn_replica::member::{MemberStatus, Refusal, Status};
+pub use norn_replica::{Difference, Service, Upgrade};
+pub use saved::Saved;
 pub use server::{LeaderChanges, Server};
 pub use tls::Tls;

@@ -2,23 +2,23 @@
 
 mod disk;
 mod event_loop;
+mod leadership;
 mod listener;
 mod peers;
 mod start;
 mod telemetry;
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::fmt::Display;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use futures_util::stream::BoxStream;
-use futures_util::{Stream, StreamExt as _};
 use norn_replica::Service;
 use norn_replica::member::Status;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use self::event_loop::Handles;
+pub use self::leadership::LeaderChanges;
 use self::start::Mode;
 use crate::client::Client;
 use crate::config::Config;
@@ -74,6 +74,24 @@ impl<S: Service> Server<S> {
     /// [join](Server::join) again, because it has forgotten what it had promised.
     pub async fn open(config: Config) -> Result<Server<S>, ServerError> {
         Server::start(config, Mode::Open).await
+    }
+
+    /// Creates a new group from a [backup](Client::backup), or from the directory of a member that
+    /// has stopped. This is its only member, and the others [join](Server::join) it. Its directory
+    /// must be empty, and its address may be any. The source stays as it is.
+    ///
+    /// The new group lacks every write that the source lacks. It ignores the members of the earlier
+    /// one, and so do its clients. A client that has used the earlier one must be made anew.
+    ///
+    /// # Errors
+    /// The directory has a member, one of the [peers](Config::peers) belongs to a group with a
+    /// majority or with later entries, the source cannot be [read](crate::Saved::read), or this
+    /// program replays it to [other results](Config::accept_other_results).
+    pub async fn recover(
+        config: Config,
+        source: impl Into<PathBuf>,
+    ) -> Result<Server<S>, ServerError> {
+        Server::start(config, Mode::Recover(source.into())).await
     }
 
     async fn start(config: Config, mode: Mode) -> Result<Server<S>, ServerError> {
@@ -148,16 +166,22 @@ impl<S: Service> Server<S> {
 
     /// The leader as this member knows it: now, and after each change.
     pub fn leader_changes(&self) -> LeaderChanges {
-        let next = async |(mut status, last): (watch::Receiver<Status>, Option<Option<String>>)| {
-            let is_new = |status: &Status| last.as_ref() != Some(&status.leader);
-            let leader = status.wait_for(is_new).await.ok()?.leader.clone();
+        LeaderChanges::new(self.status.clone())
+    }
 
-            Some((leader.clone(), (status, Some(leader))))
-        };
-
-        LeaderChanges(
-            futures_util::stream::unfold((self.status.clone(), None), next).fuse().boxed(),
-        )
+    /// Runs `work` whenever this member leads, and drops it when that ends. After an error it is
+    /// logged, and begins again a second later. Spawn the result, which ends with the member.
+    ///
+    /// A member may have lost the leadership without knowing it yet. So `work` gets a token that is
+    /// higher for each later leader, also after a [recovery](Server::recover). Send it with each
+    /// effect, and have the receiver refuse a token below the highest that it has seen.
+    pub fn while_leading<W, F, E>(&self, work: W) -> impl Future<Output = ()> + use<S, W, F, E>
+    where
+        W: FnMut(u64) -> F,
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        leadership::run_while_leading(self.status.clone(), work)
     }
 
     /// Runs until `signal` completes, and then shuts down.
@@ -193,26 +217,5 @@ async fn wait_for_outage<S: Service>(group: &Client<S>, interval: Duration) -> C
         if let Err(error) = group.members().await {
             return error;
         }
-    }
-}
-
-/// The leader's address, or `None` while there is no leader. A slow reader gets only the latest.
-///
-/// A member may have lost the leadership without knowing it yet. So use this to start and stop
-/// background work, and let the service decide what must happen only once.
-pub struct LeaderChanges(BoxStream<'static, Option<String>>);
-
-impl LeaderChanges {
-    /// The next change, or `None` once the member has stopped.
-    pub async fn next(&mut self) -> Option<Option<String>> {
-        self.0.next().await
-    }
-}
-
-impl Stream for LeaderChanges {
-    type Item = Option<String>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(context)
     }
 }

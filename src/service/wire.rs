@@ -49,7 +49,16 @@ pub(crate) struct Connection {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Hello {
     Client,
-    Member { group: u64, from: Peer, to: NodeId },
+    /// That of release 0.6.0, which is refused. That release in turn cannot decode the next one.
+    EarlierMember {
+        group: u64,
+        from: Peer,
+    },
+    Member {
+        group: u64,
+        from: Peer,
+        to: NodeId,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,9 +69,17 @@ pub(crate) struct Welcome {
     pub(crate) addresses: Vec<String>,
     /// The time after which the member refuses a request that makes no progress.
     pub(crate) request_timeout: Duration,
-    /// The addresses in its configuration. They follow the welcome, where 0.6.0 ignores them.
+    /// This follows the welcome, where 0.6.0 ignores it.
     #[serde(skip)]
+    pub(crate) surroundings: Surroundings,
+}
+
+/// What helps a client to choose between groups.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Surroundings {
+    /// The addresses in the member's configuration.
     pub(crate) peers: Vec<String>,
+    pub(crate) has_leader: bool,
 }
 
 impl Welcome {
@@ -93,8 +110,8 @@ pub(crate) async fn connect(
         let (connection, body) = greet(socket, Vec::new(), hello).await?;
         let (welcome, rest) = frames::decode::<Welcome>(&body)?;
 
-        let peers = postcard::from_bytes(rest).unwrap_or_default();
-        Ok((connection, Welcome { peers, ..welcome }))
+        let surroundings = postcard::from_bytes(rest).unwrap_or_default();
+        Ok((connection, Welcome { surroundings, ..welcome }))
     })
     .await
 }
@@ -105,7 +122,7 @@ pub(crate) async fn accept(
     welcome: &Welcome,
 ) -> Result<(Connection, Hello), ConnectionError> {
     let socket = tune(socket)?;
-    let welcome = &(welcome, &welcome.peers);
+    let welcome = &(welcome, &welcome.surroundings);
 
     // The welcome does not wait for the hello, so that a client with TLS learns that this side has
     // none.

@@ -1,27 +1,42 @@
 //! What happens beside a member's turns, and takes time: its jobs and the writes to its disk.
 
+use std::time::Duration;
+
+use norn_harness::failure::CheckResult;
 use norn_raft::{Message, MessageKind, Snapshot};
+use norn_replica::member::Job;
 use norn_storage::DiskQueue;
 
 use super::{Event, Phase, World};
 use crate::plan::HEARTBEAT_US;
-use crate::workload::Testable;
 
-impl<S: Testable> World<'_, S> {
-    pub(super) fn begin_job(&mut self, node: usize) {
+impl World<'_> {
+    pub(super) fn begin_jobs(&mut self, node: usize) -> CheckResult {
         // A host lacks room for an answer while its client reads the earlier ones too slowly.
         let has_room = self.phase != Phase::Faults || !self.rng.chance_permille(100);
 
-        let machine = &mut self.machines[node];
-        let process = machine.process.as_mut().expect("the member has not failed");
-        let Some(job) = process.member.take_job(|_| has_room) else { return };
+        while let Some(process) = &mut self.machines[node].process
+            && let Some(job) = process.member.take_job(|_| has_room)
+        {
+            self.begin_job(node, job)?;
+        }
+        Ok(())
+    }
 
+    fn begin_job(&mut self, node: usize, job: Job) -> CheckResult {
+        let is_in_background = job.is_in_background();
+        let stretch_us = if is_in_background { self.on_snapshot_begun(node)? } else { 0 };
+
+        let machine = &mut self.machines[node];
         let (usual_us, extra_us) = match job.kind() {
             "apply" | "query" => (self.plan.call_us, std::mem::take(&mut machine.slow_call_us)),
-            _ => (self.plan.snapshot_us, 0),
+            _ => (self.plan.snapshot_us, stretch_us),
         };
         let is_restore = job.kind() == "restore";
-        process.job = Some(job);
+
+        let process = machine.process.as_mut().expect("the member has not failed");
+        let earlier = process.jobs[usize::from(is_in_background)].replace(job);
+        assert!(earlier.is_none(), "a member has one job of each sort at a time");
 
         let life = machine.life;
         let mut delay_us = extra_us + self.draw_duration(usual_us);
@@ -34,7 +49,8 @@ impl<S: Testable> World<'_, S> {
                 self.request_stop(leader);
             }
         }
-        self.schedule(delay_us, Event::JobDone { node, life });
+        self.schedule(delay_us, Event::JobDone { node, life, is_in_background });
+        Ok(())
     }
 
     /// Once the faults have ended, nothing takes longer than usual.
@@ -80,13 +96,14 @@ impl<S: Testable> World<'_, S> {
         self.wake(node, self.now_us);
     }
 
-    pub(super) fn complete_job(&mut self, node: usize, life: u64) {
+    pub(super) fn complete_job(&mut self, node: usize, life: u64, is_in_background: bool) {
         let machine = &mut self.machines[node];
         let Some(process) = machine.process.as_mut().filter(|_| machine.life == life) else {
             return;
         };
 
-        let job = process.job.take().expect("a job is completed once");
+        let job =
+            process.jobs[usize::from(is_in_background)].take().expect("a job is completed once");
 
         // Raft gets a snapshot from a job, long after its chunks have arrived.
         if job.kind() == "restore" {
@@ -97,8 +114,13 @@ impl<S: Testable> World<'_, S> {
             received.push(Message { snapshot: Some(snapshot.into()), ..message });
         }
 
-        let is_overdue = || self.rng.chance_permille(300);
-        process.finished_job = Some(job.run(&machine.disk, is_overdue));
+        // Most steps of a job take no time, and some outlast its limits.
+        let mut took = Duration::ZERO;
+        let elapsed = || {
+            took += Duration::from_secs(self.rng.chance_permille(300).into());
+            took
+        };
+        process.finished_jobs.push(job.run(&machine.disk, elapsed));
         self.wake(node, self.now_us);
     }
 }

@@ -2,26 +2,18 @@
 //! result. Requests and responses may be lost or late, so that attempts overlap.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 
-use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::failure::CheckResult;
 use norn_harness::record::{CallOutcome, EventKind};
 use norn_harness::rng::Rng;
 use norn_replica::Bytes;
-use norn_replica::member::{
-    Change, ClientSession, Refusal, Reply, Request, Response, Write, WriteId, encode_value,
-};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use norn_replica::member::{Change, ClientSession, Request, Response, WriteId};
 
 use super::machines::{Input, Token};
 use super::{Event, Phase, World};
-use crate::model::{ENCODABLE, check_encodable};
+use crate::model::Release;
 use crate::plan::HEARTBEAT_US;
 use crate::random::Random;
-use crate::workload::Testable;
-
-const NO_REFUSAL: &str = "A request is refused only for a reason that holds.";
 
 /// The share of requests and of responses that are lost while there are faults.
 const LOSS_PERMILLE: u64 = 40;
@@ -30,18 +22,35 @@ const GIVE_UP_PERMILLE: u64 = 60;
 
 pub(super) struct Clients {
     sessions: Vec<ClientSession>,
-    calls: Vec<Call>,
-    open_calls: BTreeSet<usize>,
+    pub(super) calls: Vec<Call>,
+    pub(super) open_calls: BTreeSet<usize>,
     by_write: BTreeMap<WriteId, usize>,
 }
 
-struct Call {
+pub(super) struct Call {
     /// The operator is the client after the last session.
-    client: usize,
-    request: Request,
-    began_us: u64,
-    attempts: u64,
-    rng: Rng,
+    pub(super) client: usize,
+    /// The release of the client's program.
+    pub(super) release: Release,
+    /// A wait and a backup are several requests, of which this is the current one.
+    pub(super) request: Request,
+    pub(super) purpose: Purpose,
+    pub(super) shown: String,
+    pub(super) began_us: u64,
+    pub(super) attempts: u64,
+    /// The attempts of its earlier requests, and the machine that has responded to the last.
+    pub(super) earlier: Option<(u64, usize)>,
+    pub(super) rng: Rng,
+}
+
+pub(super) enum Purpose {
+    Plain,
+    /// With the answer that the client has.
+    Wait(Bytes),
+    Backup {
+        oldest_position: u64,
+        content: Vec<u8>,
+    },
 }
 
 impl Clients {
@@ -67,72 +76,132 @@ impl Clients {
     }
 }
 
-impl<S: Testable> World<'_, S> {
-    pub(super) fn begin_write(&mut self, mut rng: Rng) -> CheckResult {
-        let command = (self.workload.commands)(&mut Random(rng.fork(0)), self.model.state());
-        let client = rng.below(self.plan.clients as u64) as usize;
+impl World<'_> {
+    /// A call of a random client, without its request. During an upgrade, a third of the calls come
+    /// from clients with the version that the group does not run.
+    fn draw_call(&self, mut rng: Rng) -> Call {
+        let release = match self.plan.has_upgrade && rng.chance_permille(330) {
+            true => self.releases.newest() - self.model.release(),
+            false => self.model.release(),
+        };
 
-        self.send_command(client, encode_request(&command)?, rng, &command);
+        Call {
+            client: rng.below(self.plan.clients as u64) as usize,
+            release,
+            request: Request::Status,
+            purpose: Purpose::Plain,
+            shown: String::new(),
+            began_us: self.now_us,
+            attempts: 0,
+            earlier: None,
+            rng,
+        }
+    }
+
+    pub(super) fn begin_write(&mut self, rng: Rng) -> CheckResult {
+        let mut call = self.draw_call(rng);
+        let state = self.model.state_for(call.release).unwrap_or_else(|| {
+            call.release = self.model.release();
+            self.model.state_for(call.release).expect("the group has its own state")
+        });
+
+        let subject = &self.releases.subjects[call.release];
+        let (command, shown) = subject.draw_command(&mut Random(call.rng.fork(0)), &*state)?;
+
+        self.send_command(command, Call { shown, ..call });
         Ok(())
     }
 
-    fn send_command(&mut self, client: usize, command: Bytes, rng: Rng, shown: &impl Debug) {
-        let session = &mut self.clients.sessions[client];
+    fn send_command(&mut self, command: Bytes, call: Call) {
+        let session = &mut self.clients.sessions[call.client];
         session.observe(self.model.position());
 
         let write = session.begin(command);
         self.clients.by_write.insert(write.id, self.clients.calls.len());
 
-        self.begin_call(client, Request::Write(write), rng, shown);
+        self.begin_call(Call { request: Request::Write(write), ..call });
     }
 
     /// Sends the command of a refused write as a new one, as the real client does.
-    fn begin_again(&mut self, op: usize, write: Write, position: u64) -> CheckResult {
-        self.model.rule_out(&write)?;
-        self.end_call(op, CallOutcome::Unknown, position, &Refusal::Forgotten);
+    pub(super) fn begin_again(&mut self, op: usize, command: Bytes) {
+        let Call { client, release, ref mut rng, ref shown, .. } = self.clients.calls[op];
+        let (rng, shown) = (rng.fork(1), shown.clone());
 
-        let Call { client, rng, .. } = &mut self.clients.calls[op];
-        let (client, rng) = (*client, rng.fork(1));
-        self.send_command(client, write.command, rng, &format_args!("request {op} again"));
-        Ok(())
+        self.send_command(command, Call { client, release, shown, ..self.draw_call(rng) });
     }
 
-    pub(super) fn begin_query(&mut self, mut rng: Rng) -> CheckResult {
-        let Some(generate) = &self.workload.queries else { return Ok(()) };
+    pub(super) fn begin_query(&mut self, rng: Rng, purpose: Purpose) -> CheckResult {
+        let mut call = self.draw_call(rng);
+        let Some(state) = self.model.state_for(call.release) else { return Ok(()) };
 
-        let query = generate(&mut Random(rng.fork(0)), self.model.state());
-        let client = rng.below(self.plan.clients as u64) as usize;
-
-        self.begin_call(client, Request::Query(encode_request(&query)?), rng, &query);
+        let subject = &self.releases.subjects[call.release];
+        if let Some(drawn) = subject.draw_query(&mut Random(call.rng.fork(0)), &*state) {
+            let (query, shown) = drawn?;
+            self.begin_call(Call { request: Request::Query(query), purpose, shown, ..call });
+        }
         Ok(())
     }
 
     pub(super) fn begin_change(&mut self, change: &Change) {
         let rng = self.rng.fork(0);
+        let (request, shown) = (Request::Change(change.clone()), format!("{change:?}"));
 
-        self.begin_call(self.plan.clients, Request::Change(change.clone()), rng, change);
+        self.begin_call(Call { client: self.plan.clients, request, shown, ..self.draw_call(rng) });
     }
 
-    fn begin_call(&mut self, client: usize, request: Request, rng: Rng, shown: &impl Debug) {
-        let op = self.clients.calls.len();
+    pub(super) fn begin_backup(&mut self, rng: Rng) {
+        self.begin_call(Call {
+            client: self.plan.clients,
+            request: Request::Snapshot,
+            purpose: Purpose::Backup {
+                oldest_position: self.model.written_at,
+                content: Vec::new(),
+            },
+            shown: "a backup".to_owned(),
+            ..self.draw_call(rng)
+        });
+    }
 
-        self.clients.calls.push(Call { client, request, began_us: self.now_us, attempts: 0, rng });
+    fn begin_call(&mut self, call: Call) {
+        let (op, client) = (self.clients.calls.len(), call.client);
+
+        let mut shown = call.shown.clone();
+        if self.plan.has_upgrade && client < self.plan.clients {
+            shown += &format!(" (version {})", self.releases.version(call.release));
+        }
+
+        self.clients.calls.push(call);
         self.clients.open_calls.insert(op);
 
         let node = self.send_attempt(op);
-        self.record_with_detail(EventKind::Ask { op, client, node }, || format!("{shown:?}"));
+        self.record_with_detail(EventKind::Ask { op, client, node }, || shown);
+    }
+
+    /// Sends the next request of a call, to the machine that has responded to the last.
+    pub(super) fn continue_call(&mut self, token: Token, request: Request) {
+        let call = &mut self.clients.calls[token.call];
+
+        call.request = request;
+        call.earlier = Some((call.attempts, token.node));
+        self.send_attempt(token.call);
     }
 
     /// Returns the machine to which the attempt goes.
     fn send_attempt(&mut self, number: usize) -> usize {
         let running: Vec<usize> = self.running_nodes().collect();
         let has_faults = self.phase == Phase::Faults;
-
         let call = &mut self.clients.calls[number];
-        call.attempts += 1;
-        let token = Token { call: number, attempt: call.attempts, position: self.model.position() };
 
-        let node = if running.is_empty() { 0 } else { *call.rng.pick(&running) };
+        let node = match call.earlier {
+            Some((attempts, node)) if attempts == call.attempts => node,
+            _ if running.is_empty() => 0,
+            _ => *call.rng.pick(&running),
+        };
+
+        call.attempts += 1;
+        let position = self.model.position();
+        let token = Token { call: number, attempt: call.attempts, node, position };
+
         let is_lost = has_faults && call.rng.chance_permille(LOSS_PERMILLE);
         let timeout_us = call.rng.between(2, 30) * HEARTBEAT_US;
         let input = Input::Request(token, call.request.clone());
@@ -152,9 +221,18 @@ impl<S: Testable> World<'_, S> {
             return;
         }
 
-        let may_give_up = self.phase == Phase::Faults && matches!(call.request, Request::Write(_));
-        if may_give_up && call.rng.chance_permille(GIVE_UP_PERMILLE) {
-            self.end_call(token.call, CallOutcome::Unknown, 0, &"given up");
+        let gives_up = match call.request {
+            // A trial checks that the first attempt of a wait is enough.
+            Request::Wait(..) if self.phase == Phase::Trial => return,
+            Request::Wait(..) => self.phase != Phase::Faults,
+            Request::Write(_) => {
+                self.phase == Phase::Faults && call.rng.chance_permille(GIVE_UP_PERMILLE)
+            }
+            _ => false,
+        };
+
+        if gives_up {
+            self.end_call(token.call, CallOutcome::Unknown, 0, "given up");
         } else {
             self.send_attempt(token.call);
         }
@@ -172,58 +250,7 @@ impl<S: Testable> World<'_, S> {
         }
     }
 
-    pub(super) fn on_response(&mut self, token: Token, response: Response) -> CheckResult {
-        if !self.clients.open_calls.contains(&token.call) {
-            return Ok(());
-        }
-
-        let Call { client, began_us, .. } = self.clients.calls[token.call];
-        let calls = vec![(client, self.scaled(began_us))];
-
-        self.check_response(token, response).map_err(|failure| failure.with_calls(calls))
-    }
-
-    fn check_response(&mut self, token: Token, response: Response) -> CheckResult {
-        let Response { position, result } = response;
-        let Call { ref request, attempts, .. } = self.clients.calls[token.call];
-
-        match (request.clone(), result) {
-            (Request::Write(write), Ok(Reply::Value(value))) => {
-                let output = self.model.check_output(&write, &value)?;
-                self.end_call(token.call, CallOutcome::Done, position, &output);
-            }
-            (Request::Query(query), Ok(Reply::Value(value))) => {
-                let answer = self.model.check_answer(&query, &value, position, token.position)?;
-                self.end_call(token.call, CallOutcome::Done, position, &answer);
-            }
-            (Request::Change(change), Ok(Reply::Changed(group))) => {
-                self.end_call(token.call, CallOutcome::Done, position, &());
-                self.on_changed(change, group)?;
-            }
-            (Request::Write(write), Err(refusal))
-                if ClientSession::may_begin_again(&refusal, attempts)
-                    && !self.plan.remembers_all_clients() =>
-            {
-                self.begin_again(token.call, write, position)?;
-            }
-            (_, Err(Refusal::Forgotten)) if !self.plan.remembers_all_clients() => {
-                self.end_call(token.call, CallOutcome::Unknown, position, &Refusal::Forgotten);
-            }
-            (_, Err(refusal)) if may_pass(&refusal) => {
-                self.schedule(HEARTBEAT_US, Event::Retry(token));
-            }
-            // The member has caught the panic, so the model must repeat it for the report.
-            (Request::Query(query), Err(Refusal::QueryPanicked)) => {
-                self.model.answer_at(&query, position);
-                return Err(Failure::new(NO_REFUSAL, "a query has panicked in one of two runs"));
-            }
-            (_, Err(Refusal::Unencodable(error))) => return Err(Failure::new(ENCODABLE, error)),
-            (_, other) => return Err(Failure::new(NO_REFUSAL, format!("the result is {other:?}"))),
-        }
-        Ok(())
-    }
-
-    fn end_call(&mut self, op: usize, end: CallOutcome, position: u64, shown: &impl Debug) {
+    pub(super) fn end_call(&mut self, op: usize, end: CallOutcome, position: u64, shown: &str) {
         let Call { client, ref request, .. } = self.clients.calls[op];
         self.clients.open_calls.remove(&op);
 
@@ -232,18 +259,6 @@ impl<S: Testable> World<'_, S> {
         }
 
         let event = EventKind::Answer { op, client, end, revision: position.cast_signed() };
-        self.record_with_detail(event, || format!("{shown:?}"));
+        self.record_with_detail(event, || shown.to_owned());
     }
-}
-
-/// Whether the reason of a refusal ends with the faults.
-fn may_pass(refusal: &Refusal) -> bool {
-    refusal.is_temporary()
-        || matches!(refusal, Refusal::WouldLoseQuorum { .. } | Refusal::AddressInUse(_))
-}
-
-fn encode_request<T: Serialize + DeserializeOwned + Debug>(value: &T) -> Result<Bytes, Failure> {
-    check_encodable(value)?;
-
-    Ok(encode_value(value).expect("it has just been encoded").into())
 }

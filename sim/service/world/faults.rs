@@ -8,12 +8,11 @@ use norn_harness::rng::Rng;
 use super::machines::Input;
 use super::{Event, Phase, World};
 use crate::plan::{Fault, HEARTBEAT_US};
-use crate::workload::Testable;
 
 /// How much a skewed clock is too fast, in parts per million.
 const CLOCK_RATES_PPM: [i64; 5] = [-500_000, -50_000, 50_000, 300_000, 1_000_000];
 
-impl<S: Testable> World<'_, S> {
+impl World<'_> {
     pub(super) fn inject(&mut self, fault: Fault, mut rng: Rng) {
         let running: Vec<usize> = self.running_nodes().collect();
         if running.is_empty() {

@@ -8,6 +8,9 @@ const NEVER_FALLS: &str = "The group's time never falls.";
 const NEVER_HURRIES: &str = "The group's time advances no faster than the fastest clock.";
 const ADVANCES: &str = "Without faults, the group's time advances as the clocks do.";
 
+/// The earlier batches that one is compared with, so that a long run takes linear time.
+const COMPARED_MAX: usize = 300;
+
 /// When a batch was made, as far as the simulation knows. Each is in seconds.
 #[derive(Clone, Copy, Default)]
 pub(super) struct BatchTimes {
@@ -29,8 +32,13 @@ impl GroupTime {
         self.excess_rate = self.excess_rate.max(ppm as f64 / 1e6);
     }
 
-    pub(super) fn on_batch(&mut self, time: Duration, real: BatchTimes) -> CheckResult {
-        for (earlier_time, earlier) in &self.batches {
+    pub(super) fn on_batch(&mut self, time: Duration, mut real: BatchTimes) -> CheckResult {
+        // A batch is made after the one before it, and may have no write.
+        if let Some((_, last)) = self.batches.last() {
+            real.first_sent = real.first_sent.max(last.first_sent);
+        }
+
+        for (earlier_time, earlier) in self.batches.iter().rev().take(COMPARED_MAX) {
             let Some(advance) = time.checked_sub(*earlier_time) else {
                 return Err(Failure::new(
                     NEVER_FALLS,
@@ -49,11 +57,17 @@ impl GroupTime {
         Ok(())
     }
 
+    /// The group's time at `seconds`, as it should be if no fault has followed the last batch.
+    pub(super) fn estimate(&self, seconds: f64) -> Duration {
+        self.batches.last().map_or(Duration::ZERO, |(time, real)| {
+            *time + Duration::from_secs_f64(seconds - real.first_applied)
+        })
+    }
+
     /// Checks the batches of the last two writes, after the recovery. Late copies of earlier writes
     /// may follow them.
     pub(super) fn check_last_advance(&self) -> CheckResult {
         let mut batches: Vec<_> = self.batches.iter().collect();
-        batches.sort_by(|(_, one), (_, other)| one.first_sent.total_cmp(&other.first_sent));
         batches.dedup_by_key(|(_, real)| real.first_sent);
 
         let [.., (earlier_time, earlier), (time, last)] = batches[..] else { return Ok(()) };

@@ -15,15 +15,18 @@ use norn_replica::member::{
 use norn_storage::{DiskQueue, MemDisk};
 
 use super::{Event, Phase, World};
-use crate::workload::Testable;
+use crate::model::Release;
 
 const NO_ERROR: &str = "A member stops only if its disk fails, or if it was removed.";
 const KEEPS_VOTES: &str = "A vote that was sent survives a power loss.";
 const KNOWS_CHANGES: &str = "A restarted member is at most one change of the members behind.";
 
-pub(super) struct Machine<S: Testable> {
+pub(super) struct Machine {
     pub(super) role: Role,
-    pub(super) process: Option<Process<S>>,
+    /// The program with which it starts next.
+    pub(super) release: Release,
+    pub(super) has_run_newest: bool,
+    pub(super) process: Option<Process>,
     /// The number of starts.
     pub(super) life: u64,
     pub(super) down_since_us: u64,
@@ -62,13 +65,15 @@ pub(super) enum Role {
     },
 }
 
-pub(super) struct Process<S: Testable> {
-    pub(super) member: Member<S, Token>,
+pub(super) struct Process {
+    pub(super) member: Member<Token>,
     pub(super) inbox: Vec<Input>,
     pub(super) next_turn_us: Option<u64>,
     pub(super) paused_until_us: u64,
-    pub(super) job: Option<Job<S>>,
-    pub(super) finished_job: Option<FinishedJob<S>>,
+    pub(super) release: Release,
+    /// The job that has the state, and the one in the background.
+    pub(super) jobs: [Option<Job>; 2],
+    pub(super) finished_jobs: Vec<FinishedJob>,
     pub(super) monitors: RaftMonitors,
     /// The turn in which each waiting query has arrived. `None` during that turn.
     pub(super) queries: BTreeMap<Token, Option<Moment>>,
@@ -93,6 +98,7 @@ pub(super) enum Input {
 pub(super) struct Token {
     pub(super) call: usize,
     pub(super) attempt: u64,
+    pub(super) node: usize,
     /// The group's position when the attempt was sent.
     pub(super) position: u64,
 }
@@ -105,9 +111,11 @@ pub(super) fn node_at(address: &str) -> usize {
     address[1..].parse::<usize>().expect("the simulation has made this address") - 1
 }
 
-impl<S: Testable> Machine<S> {
-    pub(super) fn new() -> Machine<S> {
+impl Machine {
+    pub(super) fn new(release: Release) -> Machine {
         Machine {
+            release,
+            has_run_newest: false,
             role: Role::Unused,
             process: None,
             life: 0,
@@ -124,7 +132,7 @@ impl<S: Testable> Machine<S> {
         }
     }
 
-    pub(super) fn member(&self) -> Option<&Member<S, Token>> {
+    pub(super) fn member(&self) -> Option<&Member<Token>> {
         self.process.as_ref().map(|process| &process.member)
     }
 
@@ -153,7 +161,7 @@ impl<S: Testable> Machine<S> {
     }
 }
 
-impl<S: Testable> World<'_, S> {
+impl World<'_> {
     pub(super) fn local_time(&self, node: usize) -> Duration {
         let Machine { clock, clock_set_at_us, .. } = self.machines[node];
 
@@ -208,26 +216,28 @@ impl<S: Testable> World<'_, S> {
         Ok(())
     }
 
-    fn open(&mut self, node: usize) -> Result<Member<S, Token>, Error> {
+    fn open(&mut self, node: usize) -> Result<Member<Token>, Error> {
         let mut settings = self.plan.settings.clone();
         settings.replica.seed = self.rng.next();
 
         let now = self.local_time(node);
-        let Machine { role, disk, .. } = &mut self.machines[node];
+        let Machine { role, disk, release, .. } = &mut self.machines[node];
+        let program = self.releases.programs[*release].clone();
         disk.defer(false);
 
         match role {
             Role::Admitted { identity, has_tried: has_tried @ false } => {
                 *has_tried = true;
-                Member::create(disk, identity, settings, now)
+                Member::create(disk, program, identity, settings, now)
             }
-            _ => Member::open(disk, settings, now),
+            _ => Member::open(disk, program, settings, now),
         }
     }
 
-    fn on_started(&mut self, node: usize, member: Member<S, Token>) {
+    fn on_started(&mut self, node: usize, member: Member<Token>) {
         let machine = &mut self.machines[node];
         machine.disk.defer(true);
+        machine.has_run_newest |= machine.release == self.releases.newest();
 
         if let Role::Admitted { .. } = machine.role {
             machine.role = Role::Member(member.identity().member.id);
@@ -238,8 +248,9 @@ impl<S: Testable> World<'_, S> {
             inbox: Vec::new(),
             next_turn_us: None,
             paused_until_us: 0,
-            job: None,
-            finished_job: None,
+            release: machine.release,
+            jobs: [None, None],
+            finished_jobs: Vec::new(),
             monitors: RaftMonitors::default(),
             queries: BTreeMap::new(),
             busy_queues: Vec::new(),
@@ -264,6 +275,10 @@ impl<S: Testable> World<'_, S> {
             self.record(EventKind::End { node });
         } else if machine.disk.is_frozen() {
             self.crash(node, true, down_us);
+        } else if let Error::NewerVersion { .. } = error {
+            self.on_old_program(node, error)?;
+        } else if let Error::Diverged(difference) = error {
+            self.on_difference(format!("{} stops: {difference}", address_of(node)))?;
         } else if self.trial.expects_error(node, error) {
             self.record_with_detail(EventKind::Failed { node }, || error.to_string());
             self.phase = Phase::Done;

@@ -6,9 +6,8 @@ use norn_replica::member::{Output, PeerMessage};
 use super::World;
 use super::machines::{Process, Token};
 use crate::plan::HEARTBEAT_US;
-use crate::workload::Testable;
 
-impl<S: Testable> World<'_, S> {
+impl World<'_> {
     /// They also check that no job delays a heartbeat or an election.
     pub(super) fn check_raft(&mut self, node: usize, outputs: &[Output<Token>]) -> CheckResult {
         let now_ms = (self.local_time(node) / self.plan.time_scale).as_millis() as u64;

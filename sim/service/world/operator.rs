@@ -3,19 +3,19 @@
 //! A change waits until every member knows the last one. Otherwise a wiped disk could take the only
 //! majority with it, and no group recovers from that.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use norn_harness::failure::{CheckResult, Failure};
 use norn_harness::record::EventKind;
 use norn_harness::rng::Rng;
 use norn_raft::{Index, NodeId};
-use norn_replica::member::{Change, Group, Identity, MemberStatus, Peer};
+use norn_replica::member::{Change, Group, Identity, MemberStatus, Peer, Saved};
 use norn_storage::MemDisk;
 
 use super::World;
 use super::machines::{Machine, Role, address_of, node_at};
+use crate::model::RESTORABLE;
 use crate::plan::{HEARTBEAT_US, Operation};
-use crate::workload::Testable;
 
 const KEEPS_QUORUM: &str = "No change of the members leaves a majority of the voters down.";
 const CATCHES_UP_FIRST: &str = "A new member becomes a voter only after it has received the log.";
@@ -28,11 +28,18 @@ pub(super) struct Operator {
     began_us: u64,
     /// The latest members that any member has applied, and its applied index then.
     members: (Index, Vec<MemberStatus>),
+    /// All that have been voters. Within a batch, one applied index has several lists of members,
+    /// so a member that has been removed may seem to come back.
+    voters: BTreeSet<u64>,
 }
 
 impl Operator {
     pub(super) fn request(&mut self, operation: Operation, rng: Rng) {
         self.waiting.push_back((operation, rng));
+    }
+
+    pub(super) fn members(&self) -> &[MemberStatus] {
+        &self.members.1
     }
 
     fn new_peer(&mut self, node: usize) -> Peer {
@@ -42,12 +49,22 @@ impl Operator {
     }
 }
 
-impl<S: Testable> World<'_, S> {
+impl World<'_> {
     /// One member creates the group, and all others join it at once.
     pub(super) fn create_group(&mut self) -> CheckResult {
         let identity = Identity::of_new_group(self.operator.new_peer(0), self.plan.seed);
-        self.machines[0].role = Role::Admitted { identity, has_tried: false };
+        let is_recovered = self.model.position() > 0;
 
+        if is_recovered {
+            let program = &self.releases.programs[self.model.release()];
+            let saved = Saved::of(program, self.model.copy_state());
+
+            let installed =
+                saved.install(&mut self.machines[0].disk, &identity, &self.plan.settings, 0);
+            installed.map_err(|error| Failure::new(RESTORABLE, error.to_string()))?;
+        }
+
+        self.machines[0].role = Role::Admitted { identity, has_tried: is_recovered };
         self.start(0)?;
 
         (1..self.plan.members).for_each(|node| self.begin_join(node));
@@ -83,7 +100,7 @@ impl<S: Testable> World<'_, S> {
 
         match (operation, &self.machines[node].role) {
             (Operation::Add, _) => {
-                let is_unused = |machine: &Machine<S>| matches!(machine.role, Role::Unused);
+                let is_unused = |machine: &Machine| matches!(machine.role, Role::Unused);
 
                 if let Some(unused) = self.machines.iter().position(is_unused) {
                     self.begin_join(unused);
@@ -125,7 +142,7 @@ impl<S: Testable> World<'_, S> {
         });
         let wanted: Vec<(u64, bool)> = wanted.collect();
 
-        let is_settled = |machine: &Machine<S>| match machine.role {
+        let is_settled = |machine: &Machine| match machine.role {
             Role::Unused | Role::Removed { .. } => true,
             Role::Joining | Role::Admitted { .. } => false,
             Role::Member(_) => {
@@ -150,6 +167,9 @@ impl<S: Testable> World<'_, S> {
         }
 
         let (_, before) = std::mem::replace(&mut self.operator.members, known);
+        let earlier_voters = before.iter().filter(|member| member.is_voter);
+
+        self.operator.voters.extend(earlier_voters.map(|voter| voter.id));
         self.check_change(&before)
     }
 
@@ -158,7 +178,7 @@ impl<S: Testable> World<'_, S> {
         let voters: Vec<&MemberStatus> = members.iter().filter(|member| member.is_voter).collect();
         let machine_of = |member: &MemberStatus| &self.machines[node_at(&member.address)];
 
-        let mut promoted = voters.iter().filter(|voter| !before.contains(voter));
+        let mut promoted = voters.iter().filter(|voter| !self.operator.voters.contains(&voter.id));
         let has_no_log = |voter: &&&MemberStatus| machine_of(voter).highest_index == Index::ZERO;
         if let Some(voter) = promoted.find(has_no_log).filter(|_| !before.is_empty()) {
             return Err(Failure::new(CATCHES_UP_FIRST, format!("{} has no entry", voter.address)));
@@ -170,7 +190,7 @@ impl<S: Testable> World<'_, S> {
             return Ok(());
         }
 
-        let was_down = |machine: &Machine<S>| {
+        let was_down = |machine: &Machine| {
             machine.process.is_none()
                 && machine.down_since_us + 2 * HEARTBEAT_US < self.operator.began_us
         };

@@ -1,6 +1,7 @@
 //! A member's turn, as the real event loop has it: all inputs that have arrived, and then a poll.
 
 use norn_harness::failure::{CheckResult, Failure};
+use norn_harness::fault::FaultKind;
 use norn_harness::record::{EventKind, NodeStatus, describe_message, details_of};
 use norn_raft::{Message, MessageKind, NodeId};
 use norn_replica::Error;
@@ -9,7 +10,8 @@ use norn_replica::member::{self, Batch, Output, PeerMessage, Request, Stop};
 use super::group_time::BatchTimes;
 use super::machines::{Input, Process, Token, node_at};
 use super::{Event, Phase, World};
-use crate::workload::Testable;
+use crate::model::RESTORABLE;
+use crate::subject::{DETERMINISTIC, NONDETERMINISM_HINT};
 
 const ONE_LEADER: &str = "A term has at most one leader.";
 const IGNORES_STRANGERS: &str = "Another group never stops a group that has data or peers.";
@@ -19,7 +21,7 @@ const TURN_DELAY_US: u64 = 500;
 /// How far the group's time may be off, because each clock is read in whole milliseconds.
 const ROUNDING_US: u64 = 30_000;
 
-impl<S: Testable> World<'_, S> {
+impl World<'_> {
     pub(super) fn deliver(&mut self, node: usize, input: Input) {
         let own_id = self.machines[node].member().map(|member| member.identity().member.id);
 
@@ -71,10 +73,10 @@ impl<S: Testable> World<'_, S> {
     fn poll(&mut self, node: usize) -> Result<Vec<Output<Token>>, Error> {
         let now = self.local_time(node);
         let machine = &mut self.machines[node];
-        let Process { member, inbox, finished_job, monitors, queries, .. } =
+        let Process { member, inbox, finished_jobs, monitors, queries, .. } =
             machine.process.as_mut().expect("only a running member has a turn");
 
-        let finished = finished_job.take().map(|job| member::Input::Finished(Box::new(job)));
+        let finished = finished_jobs.drain(..).map(|job| member::Input::Finished(Box::new(job)));
         let arrived = inbox.drain(..).map(|input| match input {
             Input::Message { from, message, .. } => member::Input::Message(from, *message),
             Input::Request(token, request) => member::Input::Request(token, request),
@@ -82,7 +84,7 @@ impl<S: Testable> World<'_, S> {
             Input::Stranger => member::Input::OtherGroup("stranger".to_owned()),
         });
 
-        let inputs = finished.into_iter().chain(arrived).inspect(|input| match input {
+        let inputs = finished.chain(arrived).inspect(|input| match input {
             member::Input::Message(_, PeerMessage::Raft(message)) => {
                 monitors.traffic.received.push(message.clone());
             }
@@ -108,7 +110,7 @@ impl<S: Testable> World<'_, S> {
             return self.on_stop(node, &cause);
         }
 
-        self.begin_job(node);
+        self.begin_jobs(node)?;
         self.schedule_writes(node);
 
         let deadline = self.machines[node].member().expect("it has not failed").deadline();
@@ -118,7 +120,7 @@ impl<S: Testable> World<'_, S> {
 
     fn on_stop(&mut self, node: usize, cause: &Stop) -> CheckResult {
         let member = self.machines[node].member().expect("the member has not failed");
-        let is_empty = self.model.position() == 0 && member.status().members.len() == 1;
+        let is_empty = self.model.written_at == 0 && member.status().members.len() == 1;
 
         match cause {
             Stop::Requested => self.check_successor(node)?,
@@ -138,10 +140,31 @@ impl<S: Testable> World<'_, S> {
             Output::Send(to, message) => self.send(node, to, message),
             Output::Respond(token, response) => self.send_response(node, token, response),
             Output::Applied { position, batch, results } => {
-                if let Some(batch) = self.model.on_applied(position, batch, &results)? {
+                let release_before = self.model.release();
+
+                if self.model.on_applied(position, &batch, &results)? {
+                    let batch = Batch::decode(&batch).expect("the member has decoded it");
+
                     self.trial.on_batch(&batch);
                     self.check_time(&batch)?;
                 }
+                if self.model.release() != release_before && position > 1 {
+                    self.check_upgrade()?;
+                }
+            }
+            Output::Upgraded(version) => {
+                self.record_fault(
+                    FaultKind::Upgrade,
+                    Some(node),
+                    &format!("applied: the group has version {version}"),
+                );
+            }
+            Output::Disputed(difference) => {
+                return self.on_difference(format!("members differ: {difference}"));
+            }
+            Output::SnapshotFailed(cause) => return Err(Failure::new(RESTORABLE, cause)),
+            Output::ReplayFailed(cause) => {
+                return self.on_difference(format!("in a replay for a snapshot, {cause}"));
             }
             Output::MembersChanged => {
                 let process = self.machines[node].process.as_mut().expect("it has not failed");
@@ -162,16 +185,23 @@ impl<S: Testable> World<'_, S> {
         Ok(())
     }
 
+    /// A member has only digests, so the model may be able to say more.
+    pub(super) fn on_difference(&self, detail: String) -> CheckResult {
+        self.model.check_replay()?;
+
+        Err(Failure::new(DETERMINISTIC, format!("{detail}\n{NONDETERMINISM_HINT}")))
+    }
+
     pub(super) fn log(&mut self, node: usize, text: impl FnOnce() -> String) {
         self.record_with_detail(EventKind::Log { node }, text);
     }
 
-    fn check_time(&mut self, batch: &Batch) -> CheckResult {
+    fn check_time(&mut self, batch: &Batch<&[u8]>) -> CheckResult {
         let seconds = |us: u64| self.scaled(us) as f64 / 1e6;
         let sent_us = batch.writes.iter().map(|write| self.clients.first_sent_us(write.id)).max();
 
         let real = BatchTimes {
-            first_sent: seconds(sent_us.expect("a batch has writes")),
+            first_sent: seconds(sent_us.unwrap_or(0)),
             first_applied: seconds(self.now_us),
             tolerance: seconds(ROUNDING_US),
         };
@@ -272,6 +302,8 @@ fn describe_peer_message(message: &PeerMessage) -> String {
     match message {
         PeerMessage::Raft(raft) => describe_message(raft),
         PeerMessage::Forward(writes) => format!("{} forwarded writes", writes.len()),
+        PeerMessage::Poll(_) => "a poll".to_owned(),
+        PeerMessage::Report(_) => "a report".to_owned(),
         other => format!("{other:?}"),
     }
 }

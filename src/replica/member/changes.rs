@@ -205,7 +205,7 @@ impl Changes {
         self.responded_at.get(&id).is_some_and(|responded_at| responded_at + RESPONSE_TICKS >= tick)
     }
 
-    fn is_down(&self, id: NodeId, tick: u64) -> bool {
+    pub(super) fn is_down(&self, id: NodeId, tick: u64) -> bool {
         tick >= self.responded_at.get(&id).unwrap_or(&self.elected_at) + DOWN_TICKS
     }
 }

@@ -8,9 +8,8 @@ use super::sessions::Sessions;
 
 /// The number of times that the leader looks at the sessions within their retention.
 const CHECKS_PER_RETENTION: u64 = 4;
-/// The releases of one batch take about this many bytes, and there is at least one.
-const RELEASE_BYTES: usize = 64 << 10;
-const RELEASE_OVERHEAD_BYTES: usize = 32;
+/// The most releases in one batch.
+const RELEASES_MAX: usize = 2048;
 
 /// The state of a leader in one term. An outage therefore never counts towards the retention.
 pub(super) struct Expiry {
@@ -40,24 +39,15 @@ impl Expiry {
     }
 
     /// Adds releases to a batch. Each is a write which says that its client no longer waits for it,
-    /// so it is never executed. It has a copy of a command, because release 0.6.0 decodes them all.
+    /// so it is never executed.
     pub(super) fn add_releases(&mut self, writes: &mut Vec<Write>) {
-        if self.due.is_empty() {
-            return;
-        }
-
-        let commands = writes.iter().map(|write| &write.command);
-        let command = commands.min_by_key(|command| command.len()).expect("a batch has writes");
-        let command = command.clone();
-
-        let count = RELEASE_BYTES.div_ceil(RELEASE_OVERHEAD_BYTES + command.len());
-        let released = self.due.drain(self.due.len().saturating_sub(count)..);
+        let released = self.due.drain(self.due.len().saturating_sub(RELEASES_MAX)..);
 
         writes.extend(released.map(|id| Write {
             id,
             first_pending: id.sequence.saturating_add(1),
             sent_after: 0,
-            command: command.clone(),
+            command: Default::default(),
         }));
     }
 }

@@ -13,6 +13,7 @@ pub struct Greeting {
     /// The addresses that the member was configured with. They include members that are yet to
     /// join.
     pub peers: Vec<String>,
+    pub has_leader: bool,
 }
 
 /// The ID of a new group. Its upper half comes from the name, if the group has one.
@@ -25,16 +26,32 @@ pub fn has_name(group: u64, name: &str) -> bool {
     group >> 32 == group_id(Some(name), 0) >> 32
 }
 
-/// The group that has a majority of the `given` addresses, whatever the others will say.
-pub fn find_majority(given: &[String], greetings: &[Greeting]) -> Option<u64> {
+/// The group that is meant, whatever the other addresses will say. Only members with a leader
+/// count, because a survivor of a lost group lists the same addresses as the group that has
+/// replaced it.
+pub fn find_serving_group(given: &[String], greetings: &[Greeting]) -> Option<u64> {
+    let serving: Vec<Greeting> = greetings.iter().filter(|own| own.has_leader).cloned().collect();
+
+    find_majority(given, &serving)
+}
+
+/// The group that is meant once all other addresses have failed. `None` if that cannot be told.
+/// With `is_named`, all greetings come from groups with the client's name.
+pub fn find_last_group(given: &[String], greetings: &[Greeting], is_named: bool) -> Option<u64> {
+    let is_sole = |group: &u64| greetings.iter().all(|greeting| greeting.group == *group);
+
+    find_majority(given, greetings)
+        .filter(is_sole)
+        .or_else(|| find_sole_group(given, greetings, is_named))
+}
+
+fn find_majority(given: &[String], greetings: &[Greeting]) -> Option<u64> {
     let mut groups = greetings.iter().map(|greeting| greeting.group);
 
     groups.find(|group| 2 * count_addresses(given, greetings, *group) > given.len())
 }
 
-/// The group that is meant if none has a majority, and all other addresses have failed. `None` if
-/// that cannot be told. With `is_named`, all greetings come from groups with the client's name.
-pub fn find_sole_group(given: &[String], greetings: &[Greeting], is_named: bool) -> Option<u64> {
+fn find_sole_group(given: &[String], greetings: &[Greeting], is_named: bool) -> Option<u64> {
     let groups: BTreeSet<u64> = greetings.iter().map(|greeting| greeting.group).collect();
     let first = greetings.first().filter(|_| groups.len() == 1)?;
 
@@ -63,6 +80,9 @@ fn count_addresses(given: &[String], greetings: &[Greeting], group: u64) -> usiz
 mod tests {
     use super::*;
 
+    /// A group without a leader.
+    const LOST: u64 = 9;
+
     fn addresses(letters: &str) -> Vec<String> {
         letters.chars().map(String::from).collect()
     }
@@ -73,12 +93,19 @@ mod tests {
             let (members, peers) = lists.split_once('/').unwrap_or((lists, ""));
             let (members, peers) = (addresses(members), addresses(peers));
 
-            Greeting { address: address.to_owned(), group, members, peers }
+            Greeting {
+                address: address.to_owned(),
+                group,
+                members,
+                peers,
+                has_leader: group != LOST,
+            }
         };
         let greetings: Vec<Greeting> = greetings.iter().map(greeting).collect();
         let given = addresses(given);
 
-        find_majority(&given, &greetings).or_else(|| find_sole_group(&given, &greetings, false))
+        find_serving_group(&given, &greetings)
+            .or_else(|| find_last_group(&given, &greetings, false))
     }
 
     #[test]
@@ -101,6 +128,12 @@ mod tests {
         assert_eq!(choose("abc", &[("b", 1, "bxy/abc")]), Some(1));
         assert_eq!(choose("ab", &[("a", 1, "xyz/xyz"), ("b", 1, "xyz/xyz")]), Some(1));
         assert_eq!(choose("a", &[("a", 1, "axy")]), Some(1));
+    }
+
+    #[test]
+    fn survivor_of_a_lost_group_is_chosen_only_if_there_is_no_other() {
+        assert_eq!(choose("ac", &[("c", LOST, "abc/abc"), ("a", 1, "a/abc")]), Some(1));
+        assert_eq!(choose("ac", &[("c", LOST, "abc/abc")]), Some(LOST));
     }
 
     #[test]

@@ -5,10 +5,9 @@ use norn_raft::{Index, NodeId};
 
 use super::job::FinishedJob;
 use super::protocol::{Peer, PeerMessage, Refusal, Request, Response};
-use crate::error::TransferError;
-use crate::service::Service;
+use crate::error::{Difference, TransferError};
 
-pub enum Input<S: Service, T> {
+pub enum Input<T> {
     /// `T` comes back with the request's one response.
     Request(T, Request),
     /// A message from a member of the same group.
@@ -17,7 +16,7 @@ pub enum Input<S: Service, T> {
     OtherGroup(String),
     /// Bytes of a large message have moved between this member and another.
     Transfer,
-    Finished(Box<FinishedJob<S>>),
+    Finished(Box<FinishedJob>),
     /// The member is to stop, after it has handed its leadership over.
     Stop,
 }
@@ -35,7 +34,15 @@ pub enum Output<T> {
     },
     LeaderChanged,
     MembersChanged,
+    /// The member has applied the upgrade to this version.
+    Upgraded(u32),
+    /// Members differ without a majority, so the group serves no call until more have voted.
+    Disputed(Difference),
     SnapshotSaved(Index),
+    /// The state cannot be saved for this reason, so the log stays.
+    SnapshotFailed(String),
+    /// The snapshot and the log do not give the serving state, which the member now saves itself.
+    ReplayFailed(String),
     SnapshotInstalled(Index),
     TransferFailed(NodeId, TransferError),
     /// A write of the log has hung for an election timeout, or has completed after that.

@@ -1,69 +1,149 @@
 //! The work that runs the user's code: commands, queries and snapshots. Any of it may take seconds,
 //! so a host runs it on another thread, while the member goes on with heartbeats and appends.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use norn_raft::Entry;
 use norn_storage::DiskRead;
 
-use super::protocol::Refusal;
-use super::replicated::Replicated;
-use crate::service::Service;
-use crate::snapshot::job::{self as replica_job, Work};
+use super::checkpoints::Checkpoint;
+use super::digests::StateDigest;
+use super::drafts::{self, Checked, Draft, SaveError, Serving};
+use super::protocol::{Read, Refusal};
+use super::replicated::{AppliedBatch, Replicated};
+use crate::service::program::Program;
+use crate::snapshot::job::{self as replica_job, Sources, Work};
 
+/// After this time a job leaves the other queries to a later one, so that commands are applied.
+const QUERY_SLICE: Duration = Duration::from_millis(5);
 /// A job answers no further query once its answers have this many bytes, so that the host can count
 /// them before more are built.
 const ANSWER_BYTES: usize = 1 << 20;
 
-/// Work that has the member's state until it is finished. A member has one job at a time.
-pub struct Job<S>(pub(super) Task<S>);
+/// At most one job of a member has its state. Beside that, one may save a snapshot.
+pub struct Job {
+    pub(super) program: Program,
+    pub(super) task: Task,
+}
 
-pub(super) enum Task<S> {
-    Replica(replica_job::Job<Replicated<S>>),
-    Queries { state: Replicated<S>, queries: Vec<Bytes> },
+pub(super) enum Task {
+    Replica(replica_job::Job<Replicated>),
+    Queries {
+        state: Replicated,
+        queries: Vec<Read>,
+    },
+    Rebuild(Sources, Checkpoint),
+    /// `entries` are those that the state has beyond the draft.
+    Digest {
+        state: Replicated,
+        draft: Draft,
+        entries: Vec<Entry>,
+    },
+    Check(Draft),
 }
 
 /// The result of a [`Job`].
-pub struct FinishedJob<S: Service>(pub(super) Outcome<S>);
+pub struct FinishedJob(pub(super) Outcome);
 
-pub(super) enum Outcome<S: Service> {
-    Replica(replica_job::FinishedJob<Replicated<S>>),
-    /// The answers to the first queries. There is at least one.
-    Answers {
-        state: Replicated<S>,
-        answers: Vec<Result<Bytes, Refusal>>,
+pub(super) enum Outcome {
+    Replica {
+        finished: replica_job::FinishedJob<Replicated, AppliedBatch>,
+        /// Present if the job has encoded the serving state.
+        encoded: Option<Result<StateDigest, SaveError>>,
     },
+    /// The answers to the first queries. There is at least one. `None` is one that its client has.
+    Answers {
+        state: Replicated,
+        answers: Vec<Option<Result<Bytes, Refusal>>>,
+    },
+    Rebuilt(Result<Draft, SaveError>),
+    Digested {
+        state: Replicated,
+        draft: Draft,
+    },
+    Checked(Result<Checked, SaveError>),
 }
 
-impl<S: Service> Job<S> {
+impl Task {
+    pub(super) fn applies_commands(&self) -> bool {
+        matches!(self, Task::Replica(replica_job::Job(Work::Apply { .. })))
+    }
+}
+
+impl Job {
     /// What the job does, for logs and metrics.
     pub fn kind(&self) -> &'static str {
-        match &self.0 {
+        match &self.task {
             Task::Queries { .. } => "query",
             Task::Replica(replica_job::Job(Work::Apply { .. })) => "apply",
-            Task::Replica(replica_job::Job(Work::Encode { .. })) => "save",
             Task::Replica(replica_job::Job(Work::DecodeReceived)) => "restore",
+            Task::Replica(replica_job::Job(Work::Encode { .. }))
+            | Task::Rebuild(..)
+            | Task::Digest { .. }
+            | Task::Check(_) => "save",
         }
     }
 
-    /// Does the work, and blocks until it is done. Once the job `is_overdue`, it leaves the other
-    /// queries to a later one, so that commands are applied in between.
-    pub fn run(self, disk: &impl DiskRead, mut is_overdue: impl FnMut() -> bool) -> FinishedJob<S> {
-        let (state, queries) = match self.0 {
-            Task::Replica(job) => return FinishedJob(Outcome::Replica(job.run(disk))),
-            Task::Queries { state, queries } => (state, queries),
-        };
+    /// Whether the member goes on serving during this job.
+    pub fn is_in_background(&self) -> bool {
+        matches!(self.task, Task::Rebuild(..) | Task::Check(_))
+    }
 
-        let mut answers = Vec::new();
-        let mut bytes = 0;
+    /// Does the work, and blocks until it is done. `elapsed` is the time since the job has begun.
+    pub fn run(self, disk: &impl DiskRead, elapsed: impl FnMut() -> Duration) -> FinishedJob {
+        let Job { program, task } = self;
 
-        for query in queries {
-            let answer = state.answer(&query);
-            bytes += answer.as_ref().map_or(0, Bytes::len);
-            answers.push(answer);
-
-            if bytes >= ANSWER_BYTES || is_overdue() {
-                break;
+        FinishedJob(match task {
+            Task::Replica(job) => run_for_replica(job, &program, disk),
+            Task::Queries { state, queries } => answer(state, queries, elapsed),
+            Task::Rebuild(sources, checkpoint) => {
+                Outcome::Rebuilt(drafts::rebuild(&program, disk, (sources, checkpoint), elapsed))
             }
-        }
-        FinishedJob(Outcome::Answers { state, answers })
+            Task::Digest { state, mut draft, entries } => {
+                draft.serving = Serving::Digested(entries, state.service.write_to(None).ok());
+                Outcome::Digested { state, draft }
+            }
+            Task::Check(draft) => Outcome::Checked(drafts::check(&program, draft)),
+        })
     }
+}
+
+fn run_for_replica(
+    job: replica_job::Job<Replicated>,
+    program: &Program,
+    disk: &impl DiskRead,
+) -> Outcome {
+    let mut encoded = None;
+
+    let save = |state: &Replicated| {
+        let saved = drafts::save_and_check(state).map_err(SaveError::Unsavable);
+
+        let content = saved.as_ref().ok().map(|(content, _)| content.clone());
+        encoded = Some(saved.map(|(_, digest)| digest));
+        content
+    };
+    let finished =
+        job.run(disk, Replicated::apply, save, |snapshot| Replicated::restore(program, snapshot));
+
+    Outcome::Replica { finished, encoded }
+}
+
+fn answer(state: Replicated, queries: Vec<Read>, mut elapsed: impl FnMut() -> Duration) -> Outcome {
+    let mut answers = Vec::new();
+    let mut bytes = 0;
+
+    for Read { query, seen } in queries {
+        let answer = state.answer(&query);
+        let is_seen = seen.is_some_and(|seen| answer.as_ref().is_ok_and(|value| seen.is(value)));
+
+        let answer = (!is_seen).then_some(answer);
+        bytes += answer.iter().flatten().map(Bytes::len).sum::<usize>();
+        answers.push(answer);
+
+        if bytes >= ANSWER_BYTES || elapsed() >= QUERY_SLICE {
+            break;
+        }
+    }
+    Outcome::Answers { state, answers }
 }

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
-
-use super::protocol::{Change, LARGE_BYTES, Refusal, Write, WriteId};
+use super::protocol::{Change, LARGE_BYTES, Read, Refusal, Write, WriteId};
 
 /// Limits for all waiting requests together.
 const REQUESTS_MAX: usize = 65_536;
@@ -16,15 +14,34 @@ pub(super) const TIMEOUT_TICKS: u64 = 25;
 const TRANSFER_TIMEOUT_TICKS: u64 = 24 * TIMEOUT_TICKS;
 /// The most queries that one job gets.
 const QUERIES_PER_JOB_MAX: usize = 1024;
+/// Waits take at most this part of the limits, so that they cannot keep writes out.
+const WAITS_MAX: usize = REQUESTS_MAX / 2;
+/// Ticks after which a wait ends unchanged, because its client may have gone.
+const WAIT_TICKS: u64 = 100;
+/// Once the waits have been answered this often within a tick, further changes wait for the next.
+const WAIT_ANSWERS_PER_TICK: usize = 4096;
+
+/// A request that needs a recent state.
+pub(super) enum Ordered {
+    Members,
+    Snapshot,
+    Read(Read),
+}
 
 pub(super) struct Pending<T> {
     writes: BTreeMap<WriteId, Waiting<T, Write>>,
-    /// Reads by the round that confirms them. `None` asks for the members.
-    reads: BTreeMap<u64, Vec<Waiting<T, Option<Bytes>>>>,
+    /// Reads by the round that confirms them.
+    reads: BTreeMap<u64, Vec<Waiting<T, Ordered>>>,
     /// Queries that the state is recent enough for.
-    confirmed: VecDeque<Waiting<T, Bytes>>,
+    confirmed: VecDeque<Waiting<T, Read>>,
     /// Those that a job has. They never expire, or a slow query would run on every member in turn.
-    running: VecDeque<Waiting<T, Bytes>>,
+    running: VecDeque<Waiting<T, Read>>,
+    /// Waits whose clients have the answer at `parked_position`.
+    parked: Vec<Waiting<T, Read>>,
+    parked_position: u64,
+    wait_answers: usize,
+    /// Requests for a snapshot, each with the position that it must reach.
+    snapshots: Vec<Waiting<T, u64>>,
     changes: Vec<Waiting<T, Change>>,
     /// The round of the reads that arrive now. It begins at the end of the turn.
     next_round: u64,
@@ -36,6 +53,8 @@ struct Waiting<T, R> {
     token: T,
     request: R,
     bytes: usize,
+    arrived_at: u64,
+    /// The tick of its last progress.
     since: u64,
 }
 
@@ -46,6 +65,10 @@ impl<T> Pending<T> {
             reads: BTreeMap::new(),
             confirmed: VecDeque::new(),
             running: VecDeque::new(),
+            parked: Vec::new(),
+            parked_position: 0,
+            wait_answers: 0,
+            snapshots: Vec::new(),
             changes: Vec::new(),
             next_round: 0,
             count: 0,
@@ -62,10 +85,18 @@ impl<T> Pending<T> {
         Err(Refusal::Overloaded(format!("{REQUESTS_MAX} waiting requests or {mebibytes} MiB")))
     }
 
+    pub(super) fn check_room_for_wait(&self) -> Result<(), Refusal> {
+        if self.count < WAITS_MAX && self.bytes < BYTES_MAX / 2 {
+            return Ok(());
+        }
+
+        Err(Refusal::Overloaded(format!("{WAITS_MAX} waits")))
+    }
+
     fn admit<R>(&mut self, token: T, request: R, bytes: usize, since: u64) -> Waiting<T, R> {
         self.count += 1;
         self.bytes += bytes;
-        Waiting { token, request, bytes, since }
+        Waiting { token, request, bytes, arrived_at: since, since }
     }
 
     fn release<R>(&mut self, waiting: Waiting<T, R>) -> (T, R) {
@@ -83,18 +114,18 @@ impl<T> Pending<T> {
         Some(self.release(earlier).0)
     }
 
-    pub(super) fn take_write(&mut self, id: WriteId) -> Option<T> {
+    pub(super) fn take_write(&mut self, id: WriteId) -> Option<(T, Write)> {
         let waiting = self.writes.remove(&id)?;
-        Some(self.release(waiting).0)
+        Some(self.release(waiting))
     }
 
     pub(super) fn writes(&self) -> impl Iterator<Item = &Write> {
         self.writes.values().map(|waiting| &waiting.request)
     }
 
-    pub(super) fn add_read(&mut self, token: T, query: Option<Bytes>, tick: u64) {
-        let bytes = query.as_ref().map_or(0, Bytes::len);
-        let waiting = self.admit(token, query, bytes, tick);
+    pub(super) fn add_read(&mut self, token: T, request: Ordered, tick: u64) {
+        let bytes = if let Ordered::Read(read) = &request { read.query.len() } else { 0 };
+        let waiting = self.admit(token, request, bytes, tick);
 
         self.reads.entry(self.next_round).or_default().push(waiting);
     }
@@ -110,24 +141,81 @@ impl<T> Pending<T> {
     }
 
     /// Confirms all reads that had arrived when a round began. Returns those of the members, which
-    /// need no job.
-    pub(super) fn confirm(&mut self, round: u64) -> Vec<T> {
+    /// need no job. `changed_at` is the position of the state's last change.
+    pub(super) fn confirm(&mut self, round: u64, changed_at: u64) -> Vec<T> {
         let later = self.reads.split_off(&(round + 1));
         let mut tokens = Vec::new();
 
-        for read in std::mem::replace(&mut self.reads, later).into_values().flatten() {
-            match read {
-                Waiting { token, request: Some(request), bytes, since } => {
-                    self.confirmed.push_back(Waiting { token, request, bytes, since });
+        for waiting in std::mem::replace(&mut self.reads, later).into_values().flatten() {
+            let Waiting { token, request, bytes, arrived_at, since } = waiting;
+
+            match request {
+                Ordered::Members => {
+                    self.count -= 1;
+                    tokens.push(token);
                 }
-                read => tokens.push(self.release(read).0),
+                Ordered::Snapshot => {
+                    let request = changed_at.max(1);
+                    self.snapshots.push(Waiting { token, request, bytes, arrived_at, since });
+                }
+                Ordered::Read(request) => {
+                    let is_current = request.seen.is_some_and(|seen| seen.position >= changed_at);
+                    let read = Waiting { token, request, bytes, arrived_at, since };
+
+                    if is_current {
+                        self.park(read, changed_at);
+                    } else {
+                        self.confirmed.push_back(read);
+                    }
+                }
             }
         }
         tokens
     }
 
+    fn park(&mut self, wait: Waiting<T, Read>, changed_at: u64) {
+        if self.parked.is_empty() {
+            self.parked_position = changed_at;
+        }
+        self.parked.push(wait);
+    }
+
+    /// Has the waits answered again if the state has changed.
+    pub(super) fn resume_waits(&mut self, changed_at: u64, tick: u64) {
+        if changed_at <= self.parked_position || self.wait_answers >= WAIT_ANSWERS_PER_TICK {
+            return;
+        }
+
+        self.wait_answers += self.parked.len();
+        self.confirmed.extend(self.parked.drain(..).map(|wait| Waiting { since: tick, ..wait }));
+    }
+
+    /// Begins a tick. Returns the waits that end unchanged: all of them at a member that is cut
+    /// off.
+    pub(super) fn take_ended_waits(&mut self, tick: u64, is_cut_off: bool) -> Vec<T> {
+        self.wait_answers = 0;
+
+        let has_ended = |wait: &mut Waiting<T, Read>| wait.arrived_at + WAIT_TICKS <= tick;
+        let ended = self.parked.extract_if(.., |wait| is_cut_off || has_ended(wait));
+        let ended: Vec<_> = ended.collect();
+
+        ended.into_iter().map(|wait| self.release(wait).0).collect()
+    }
+
+    /// The highest position that a request for a snapshot needs.
+    pub(super) fn wanted_snapshot(&self) -> Option<u64> {
+        self.snapshots.iter().map(|waiting| waiting.request).max()
+    }
+
+    /// The requests for which a snapshot at `position` is recent enough.
+    pub(super) fn take_snapshots(&mut self, position: u64) -> Vec<T> {
+        let done: Vec<_> = self.snapshots.extract_if(.., |own| own.request <= position).collect();
+
+        done.into_iter().map(|waiting| self.release(waiting).0).collect()
+    }
+
     /// The confirmed queries for whose answers the host has room.
-    pub(super) fn begin_queries(&mut self, has_room: impl Fn(&T) -> bool) -> Vec<Bytes> {
+    pub(super) fn begin_queries(&mut self, has_room: impl Fn(&T) -> bool) -> Vec<Read> {
         assert!(self.running.is_empty(), "a member has one job at a time");
 
         let mut others = VecDeque::new();
@@ -142,12 +230,25 @@ impl<T> Pending<T> {
         self.running.iter().map(|query| query.request.clone()).collect()
     }
 
-    /// Ends the first `answered` queries of a job. The others wait for the next one.
-    pub(super) fn finish_queries(&mut self, answered: usize) -> Vec<T> {
+    /// Ends the first queries of a job. A wait without an answer goes on, and so do the others.
+    pub(super) fn finish_queries<A>(
+        &mut self,
+        answers: Vec<Option<A>>,
+        changed_at: u64,
+        tick: u64,
+    ) -> Vec<(T, Option<A>)> {
         let mut running = std::mem::take(&mut self.running);
-        running.drain(answered..).rev().for_each(|query| self.confirmed.push_front(query));
+        running.drain(answers.len()..).rev().for_each(|query| self.confirmed.push_front(query));
 
-        running.into_iter().map(|query| self.release(query).0).collect()
+        let mut finished = Vec::with_capacity(answers.len());
+        for (query, answer) in running.into_iter().zip(answers) {
+            if answer.is_none() && tick < query.arrived_at + WAIT_TICKS {
+                self.park(query, changed_at);
+            } else {
+                finished.push((self.release(query).0, answer));
+            }
+        }
+        finished
     }
 
     pub(super) fn add_change(&mut self, token: T, change: Change, tick: u64) {
@@ -187,6 +288,7 @@ impl<T> Pending<T> {
     pub(super) fn take_waiting(&mut self) -> Vec<T> {
         let mut tokens = self.take_all_writes();
         tokens.extend(self.take_unconfirmed(|_| true));
+        tokens.extend(self.take_snapshots(u64::MAX));
         tokens
     }
 
@@ -244,15 +346,16 @@ mod tests {
     fn query_expires_only_while_it_waits_for_a_job() {
         let mut pending = Pending::new();
         for token in ["runs", "has no room"] {
-            pending.add_read(token, Some(Bytes::new()), 0);
+            let read = Read { query: Default::default(), seen: None };
+            pending.add_read(token, Ordered::Read(read), 0);
         }
 
         let round = pending.begin_round(false).unwrap();
-        pending.confirm(round);
+        pending.confirm(round, 0);
         assert_eq!(pending.begin_queries(|token| *token == "runs").len(), 1);
 
         assert_eq!(pending.take_expired(100, 0), [("has no room", Refusal::Busy)]);
-        assert_eq!(pending.finish_queries(1), ["runs"]);
+        assert_eq!(pending.finish_queries(vec![Some(7)], 0, 100), [("runs", Some(7))]);
         assert_eq!((pending.count, pending.bytes), (0, 0));
     }
 }

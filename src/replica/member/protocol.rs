@@ -1,11 +1,15 @@
-//! What clients and members send to each other.
+//! What clients and members send to each other. The members of a group may run different releases,
+//! so a later one only appends variants, and a member skips a message that it cannot decode.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_raft::{Message, MessageKind, NodeId, Term};
+use norn_raft::{Index, Message, MessageKind, NodeId, Term};
 use serde::{Deserialize, Serialize};
+
+use super::digests::{Results, StateDigest};
+use crate::encoding::hash;
 
 /// The longest encoded command or query.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
@@ -25,17 +29,57 @@ pub enum Request {
     /// What this member knows, even without a quorum.
     Status,
     Change(Change),
+    /// A query that is answered once its answer is another than this one.
+    Wait(Bytes, Seen),
+    /// Asks for a snapshot with every command that has completed.
+    Snapshot,
+    /// Asks for the piece of a snapshot's file at this offset.
+    ReadSnapshot(SnapshotId, u64),
+}
+
+/// An answer that a client has, and the position of the state that has given it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Seen {
+    pub position: u64,
+    hash: u64,
+}
+
+impl Seen {
+    pub fn new(position: u64, answer: &[u8]) -> Seen {
+        Seen { position, hash: hash(0, answer) }
+    }
+
+    /// An equal answer may have its hash maps in another order. That only ends a wait early.
+    pub(super) fn is(self, answer: &[u8]) -> bool {
+        hash(0, answer) == self.hash
+    }
+}
+
+/// A query or a wait.
+#[derive(Clone)]
+pub(super) struct Read {
+    pub(super) query: Bytes,
+    pub(super) seen: Option<Seen>,
+}
+
+/// One file. The snapshots of two members differ in their bytes, even at the same index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotId {
+    pub(super) member: NodeId,
+    pub(super) index: Index,
+    pub bytes: u64,
 }
 
 /// A command, with what is needed to apply it once however often it is sent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Write {
+pub struct Write<C = Bytes> {
     pub id: WriteId,
     /// The client no longer waits for any of its writes before this sequence number.
     pub first_pending: u64,
     /// A position that the group had reached before this write was first sent.
     pub sent_after: u64,
-    pub command: Bytes,
+    /// It is empty in the log if the leader could not decode it.
+    pub command: C,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -81,6 +125,9 @@ pub enum Reply {
     Value(Bytes),
     Status(Status),
     Changed(Group),
+    /// A wait has ended without another answer. Its client sends it again.
+    Unchanged,
+    Snapshot(SnapshotId),
 }
 
 /// What a member knows about itself and its group.
@@ -111,6 +158,13 @@ pub struct Status {
     /// The size of the last snapshot.
     #[serde(skip)]
     pub snapshot_bytes: u64,
+    /// The version of the service that the group runs, as far as this member has applied its log.
+    #[serde(skip)]
+    pub version: u32,
+    /// For each address, the newest version in that member's program. Only a leader knows those of
+    /// the others.
+    #[serde(skip)]
+    pub programs: BTreeMap<String, u32>,
 }
 
 /// One member of a group.
@@ -147,7 +201,7 @@ pub enum Refusal {
     #[error("the request was executed, but its result cannot be encoded: {0}")]
     Unencodable(String),
     /// The request was not executed.
-    #[error("the member cannot decode the request: {0}. Does it run an older or another program?")]
+    #[error("the request cannot be decoded: {0}")]
     Undecodable(String),
     /// The command is not executed now, but an earlier attempt may have been.
     #[error(
@@ -186,10 +240,21 @@ pub enum Refusal {
     DiskStalled,
     /// Nothing was changed.
     #[error(
-        "only a member's certificate can change the members. It names the host of that member, and \
-         is valid for servers"
+        "only a member's certificate can change the members, or ask for a snapshot or a backup. It \
+         names the host of that member, and is valid for servers"
     )]
     NotPermitted,
+    /// The member keeps its log, and goes on.
+    #[error("the state cannot be saved, because {0}")]
+    Unsavable(String),
+    /// A backup begins again.
+    #[error("the member has replaced its snapshot during the backup")]
+    SnapshotReplaced,
+    /// This attempt was not executed.
+    #[error(
+        "members differ, and the group waits for the others to decide. Its leader's log has more"
+    )]
+    Disputed,
 }
 
 impl Refusal {
@@ -197,7 +262,7 @@ impl Refusal {
     pub fn is_temporary(&self) -> bool {
         use Refusal::*;
 
-        matches!(self, Unavailable | Busy | Overloaded(_) | DiskStalled)
+        matches!(self, Unavailable | Busy | Overloaded(_) | DiskStalled | Disputed)
     }
 }
 
@@ -212,8 +277,50 @@ pub enum PeerMessage {
     Probe,
     /// The receiver is no longer a member.
     Removed,
-    /// The group's time, from the leader of this term.
-    Time(Term, Duration),
+    Poll(Poll),
+    Report(Box<Report>),
+}
+
+/// The leader's request for a [`Report`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Poll {
+    pub(super) term: Term,
+    pub(super) tick: u64,
+    /// The group's time.
+    pub(super) time: Duration,
+    /// The first write on whose result the leader has no verdict.
+    pub(super) first_result: u64,
+    /// The member that may save its snapshot now.
+    pub(super) turn: Option<NodeId>,
+    /// Whether members differ, and it is not known which is right.
+    pub(super) is_disputed: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Report {
+    /// Those of the poll, so that the leader knows the age of this report.
+    pub(super) term: Term,
+    pub(super) tick: u64,
+    /// The versions of the service that the member's program contains.
+    pub(super) versions: Vec<u32>,
+    /// False while its state comes from a snapshot that no verdict has confirmed. That may be a
+    /// copy of another member's, and would give that member a second vote.
+    pub(super) is_witness: bool,
+    pub(super) results: Results,
+    /// Its newest snapshot.
+    pub(super) state: Option<StateDigest>,
+    pub(super) saving: Saving,
+    /// The positions of the last checkpoint that it has dealt with, and of one that it needs.
+    pub(super) finished_checkpoint: u64,
+    pub(super) wanted_checkpoint: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Saving {
+    Idle,
+    /// It would save a snapshot if it had the turn.
+    Waiting,
+    Running,
 }
 
 impl PeerMessage {
@@ -221,6 +328,7 @@ impl PeerMessage {
     pub fn is_bulk(&self) -> bool {
         match self {
             PeerMessage::Raft(raft) => matches!(raft.kind, MessageKind::App | MessageKind::Snap),
+            PeerMessage::Report(report) => 4 * report.results.digests.len() >= LARGE_BYTES,
             other => matches!(other, PeerMessage::Forward(_)),
         }
     }

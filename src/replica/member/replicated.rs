@@ -1,45 +1,38 @@
 //! The replicated state of a group: the user's service, the sessions, the addresses and the time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_raft::{ConfChange, ConfChangeKind, NodeId};
-use serde::de::DeserializeOwned;
+use norn_raft::{ConfChange, ConfChangeKind, Entry, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::protocol::{RESPONSE_BYTES_MAX, Refusal, Write, WriteId};
+use super::batch::{Batch, split_format, write_format};
+use super::digests::{ResultDigest, Results, StateDigest};
+use super::protocol::{RESPONSE_BYTES_MAX, Refusal, WriteId};
 use super::sessions::{Sessions, WriteResult};
-use crate::error::RestoreError;
-use crate::service::{Service, decode_value, encode_value};
-use crate::state_machine::StateMachine;
+use crate::encoding::variant_name;
+use crate::error::{Difference, Error, RestoreError};
+use crate::service::program::{Encoded, Format, Program, State};
 
-/// One entry of the log: the writes that a leader has taken in one turn.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Batch {
-    pub time: Duration,
-    /// The leader's limit for the sessions. Members with other limits would diverge.
-    pub(super) clients_max: usize,
-    pub writes: Vec<Write>,
-}
+/// The version before the first batch, which decides it.
+pub(super) const NO_VERSION: u32 = 0;
 
-impl Batch {
-    pub(super) fn encode(&self) -> Bytes {
-        postcard::to_vec(self).expect("plain data is encodable").into()
-    }
+/// The digests of writes without an output.
+const NOT_EXECUTED: ResultDigest = [0; 4];
+pub(super) const NOT_DECODED: ResultDigest = [1; 4];
+const NOT_ENCODED: ResultDigest = [2; 4];
 
-    /// # Errors
-    /// The entry is not one of this crate.
-    pub fn decode(entry: &[u8]) -> Result<Batch, RestoreError> {
-        Ok(postcard::from_bytes(entry)?)
-    }
-}
-
-#[derive(Default)]
-pub struct Replicated<S> {
-    pub(super) service: S,
+pub(super) struct Replicated {
+    pub(super) program: Program,
+    pub(super) service: Box<dyn State>,
     pub(super) records: Records,
+    pub(super) history: History,
+    /// The snapshot from which this state has been restored.
+    pub(super) origin: Option<StateDigest>,
+    /// The entries with unverified results, each after the number of its first write.
+    recent: VecDeque<(u64, Entry)>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -54,46 +47,210 @@ pub(super) struct Records {
     pub(super) removed: BTreeSet<NodeId>,
 }
 
-pub struct AppliedBatch {
-    pub(super) position: u64,
-    pub(super) results: Vec<(WriteId, WriteResult)>,
+/// The records that format 1 lacks.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct History {
+    pub(super) version: u32,
+    /// The last position with a write, a wake or an upgrade.
+    pub(super) changed_at: u64,
+    /// The results on which the log has no verdict yet.
+    pub(super) unverified: Results,
+    pub(super) state_verdict: Option<StateDigest>,
 }
 
-impl<S: Service> Replicated<S> {
+/// What a member must know about its state while a job has that.
+#[derive(Clone, Copy)]
+pub(super) struct Summary {
+    pub(super) position: u64,
+    pub(super) time: Duration,
+    pub(super) version: u32,
+    pub(super) changed_at: u64,
+    pub(super) wake_at: Option<Duration>,
+    pub(super) state_verdict: Option<StateDigest>,
+}
+
+pub(super) struct AppliedBatch {
+    pub(super) summary: Summary,
+    pub(super) results: Vec<(WriteId, WriteResult)>,
+    pub(super) digests: Vec<ResultDigest>,
+    /// The first write whose result is still unverified.
+    pub(super) verified_until: u64,
+    pub(super) is_checkpoint: bool,
+    /// Where this state's results contradict the batch's verdict.
+    pub(super) difference: Option<Difference>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "it comes back as another state than was saved. A change of the state's type needs a new \
+     Service::VERSION"
+)]
+struct InexactRestore;
+
+impl Replicated {
+    pub(super) fn new(program: &Program) -> Replicated {
+        let service = (program.newest().first_state)();
+
+        Replicated::with(program, service, Records::default(), History::default())
+    }
+
+    pub(super) fn with(
+        program: &Program,
+        service: Box<dyn State>,
+        records: Records,
+        history: History,
+    ) -> Replicated {
+        let program = program.clone();
+
+        Replicated { program, service, records, history, origin: None, recent: VecDeque::new() }
+    }
+
+    pub(super) fn summary(&self) -> Summary {
+        let Records { position, time, .. } = self.records;
+        let History { version, changed_at, state_verdict, .. } = self.history;
+        let wake_at = self.service.wake_time();
+
+        Summary { position, time, version, changed_at, wake_at, state_verdict }
+    }
+
     /// A panic must not stop the member, or the client's retries would stop all the others too.
     pub(super) fn answer(&self, query: &[u8]) -> Result<Bytes, Refusal> {
-        let answer = || encode_result(&self.service.query(decode_request(query)?));
-        let answer = AssertUnwindSafe(answer);
+        let answer = AssertUnwindSafe(|| self.service.answer(query));
 
-        catch_unwind(answer).unwrap_or(Err(Refusal::QueryPanicked))
+        match catch_unwind(answer) {
+            Ok(Ok(encoded)) => to_result(encoded),
+            Ok(Err(error)) => Err(undecodable(&error, self.history.version)),
+            Err(_) => Err(Refusal::QueryPanicked),
+        }
     }
-}
 
-impl<S: Service> StateMachine for Replicated<S> {
-    /// After an error the state is wrong, and the member must stop before it uses any output.
-    type Output = Result<AppliedBatch, RestoreError>;
+    /// After an error the state is wrong, and must be dropped.
+    pub(super) fn apply(&mut self, entry: &Entry) -> Result<AppliedBatch, Error> {
+        let batch = Batch::decode(&entry.data).map_err(Error::UnknownCommand)?;
 
-    fn apply(&mut self, entry: &[u8]) -> Self::Output {
-        let Replicated { service, records } = self;
-        let Batch { time, clients_max, writes } = Batch::decode(entry)?;
+        let difference = self.find_difference(&batch.decisions.results);
+        self.take_verdicts(&batch);
 
-        records.position += 1;
-        records.time = time;
+        self.records.position += 1;
+        self.records.time = batch.time;
 
-        let mut results = Vec::with_capacity(writes.len());
-        for write in writes {
-            let command = decode_value(&write.command)?;
-            let execute = || encode_result(&service.apply(command, time));
-
-            let result = records.sessions.execute_once(&write, records.position, execute);
-            results.push((write.id, result));
+        let has_upgraded = self.change_version(batch.version, batch.time)?;
+        let has_woken = batch.format == Format::Second && self.service.wake_if_due(batch.time);
+        if has_upgraded || has_woken || !batch.writes.is_empty() {
+            self.history.changed_at = self.records.position;
         }
 
-        records.sessions.enforce_limits(clients_max);
-        Ok(AppliedBatch { position: records.position, results })
+        let (results, mut digests) = self.execute(&batch)?;
+        self.records.sessions.enforce_limits(batch.clients_max);
+
+        // The members have snapshots of format 1 at different indexes, so none can count from them.
+        if batch.format == Format::First {
+            digests.clear();
+        }
+        if !digests.is_empty() {
+            self.recent.push_back((self.history.unverified.end(), entry.clone()));
+            self.history.unverified.digests.extend(&digests);
+        }
+
+        Ok(AppliedBatch {
+            summary: self.summary(),
+            results,
+            digests,
+            verified_until: self.history.unverified.first,
+            is_checkpoint: batch.decisions.is_checkpoint,
+            difference,
+        })
     }
 
-    fn on_change(&mut self, change: &ConfChange) {
+    fn take_verdicts(&mut self, batch: &Batch<&[u8]>) {
+        let History { unverified, state_verdict, .. } = &mut self.history;
+
+        *state_verdict = batch.decisions.state.or(*state_verdict);
+        unverified.drop_before(batch.decisions.results.end());
+
+        let end_of_oldest =
+            |recent: &VecDeque<(u64, Entry)>| recent.get(1).map_or(unverified.end(), |next| next.0);
+        while !self.recent.is_empty() && end_of_oldest(&self.recent) <= unverified.first {
+            self.recent.pop_front();
+        }
+    }
+
+    /// Returns whether a state was converted.
+    pub(super) fn change_version(&mut self, to: u32, now: Duration) -> Result<bool, Error> {
+        let from = self.history.version;
+        if to == from {
+            return Ok(false);
+        }
+        assert!(from < to, "a leader never lowers the version");
+
+        let first_state = (self.program.version(to)?.first_state)();
+        let earlier = std::mem::replace(&mut self.service, first_state);
+        self.history.version = to;
+
+        if from != NO_VERSION {
+            self.service = self.program.convert(earlier, from, to, now);
+        }
+        Ok(from != NO_VERSION)
+    }
+
+    #[expect(clippy::type_complexity, reason = "these are two fields of the caller's result")]
+    fn execute(
+        &mut self,
+        batch: &Batch<&[u8]>,
+    ) -> Result<(Vec<(WriteId, WriteResult)>, Vec<ResultDigest>), Error> {
+        let Replicated { service, records, .. } = self;
+        let mut results = Vec::with_capacity(batch.writes.len());
+        let mut digests = Vec::with_capacity(batch.writes.len());
+
+        for write in &batch.writes {
+            let mut digest = NOT_EXECUTED;
+            let mut decode_error = None;
+
+            let execute = || match service.execute(write.command, batch.format, batch.time) {
+                Ok(encoded) => {
+                    let of_output = |(_, digest): &(_, u64)| (*digest as u32).to_le_bytes();
+
+                    digest = encoded.as_ref().map_or(NOT_ENCODED, of_output);
+                    to_result(encoded)
+                }
+                Err(error) => {
+                    digest = if write.command.is_empty() { NOT_EXECUTED } else { NOT_DECODED };
+                    Err(undecodable(decode_error.insert(error), batch.version))
+                }
+            };
+            results
+                .push((write.id, records.sessions.execute_once(write, records.position, execute)));
+            digests.push(digest);
+
+            // No verdict would show that the other members have executed this command.
+            if let Some(error) = decode_error.filter(|_| batch.format == Format::First) {
+                return Err(Error::UnknownCommand(error));
+            }
+        }
+        Ok((results, digests))
+    }
+
+    /// The first of this state's unverified results that differs from `others`.
+    pub(super) fn find_difference(&self, others: &Results) -> Option<Difference> {
+        let number = self.history.unverified.first_difference(others)?;
+
+        let Some((first, entry)) = self.recent.iter().rfind(|(first, _)| *first <= number) else {
+            return Some(Difference::Result("a command just before its snapshot".to_owned()));
+        };
+        let batch = Batch::decode(&entry.data).expect("it has been applied");
+        let offset = (number - first) as usize;
+
+        let name = variant_name(batch.writes[offset].command).map(|name| format!(" `{name}`"));
+        Some(Difference::Result(format!(
+            "the command{}, number {} in entry {} of the log, at the group's time {:.3?}",
+            name.unwrap_or_default(),
+            offset + 1,
+            entry.index,
+            batch.time,
+        )))
+    }
+
+    pub(super) fn on_change(&mut self, change: &ConfChange) {
         let Records { addresses, removed, .. } = &mut self.records;
 
         match change.kind {
@@ -109,33 +266,87 @@ impl<S: Service> StateMachine for Replicated<S> {
         }
     }
 
-    fn save(&self) -> Bytes {
-        let mut snapshot = postcard::to_vec(&self.records).expect("plain data is encodable");
+    /// The content of a snapshot: the format, the records, the service, and its digest.
+    pub(super) fn save(&self) -> Result<(Bytes, StateDigest), RestoreError> {
+        let mut snapshot = Vec::new();
 
-        if let Err(error) = rmp_serde::encode::write_named(&mut snapshot, &self.service) {
-            panic!("the state cannot be serialized: {error}");
+        write_format(&mut snapshot);
+        postcard::to_extend(&(&self.records, &self.history), &mut snapshot)?;
+
+        let digest = self.service.write_to(Some(&mut snapshot))?;
+        snapshot.extend(digest.to_le_bytes());
+
+        Ok((snapshot.into(), StateDigest { position: self.records.position, digest }))
+    }
+
+    /// Refuses a snapshot that does not give the state which was saved.
+    pub(super) fn restore(program: &Program, snapshot: &[u8]) -> Result<Replicated, Error> {
+        let state = Replicated::restore_unchecked(program, snapshot)?;
+
+        if state.is_as_saved() { Ok(state) } else { Err(Error::Restore(InexactRestore.into())) }
+    }
+
+    pub(super) fn is_as_saved(&self) -> bool {
+        self.origin.is_none_or(|origin| self.service.write_to(None).ok() == Some(origin.digest))
+    }
+
+    pub(super) fn restore_unchecked(
+        program: &Program,
+        snapshot: &[u8],
+    ) -> Result<Replicated, Error> {
+        let Parts { format, records, history, service, digest } =
+            Parts::of(snapshot).map_err(Error::Restore)?;
+
+        let service = match history.version {
+            NO_VERSION => (program.newest().first_state)(),
+            number => {
+                (program.version(number)?.restore)(service, format).map_err(Error::Restore)?
+            }
+        };
+
+        let origin = digest.map(|digest| StateDigest { position: records.position, digest });
+        Ok(Replicated { origin, ..Replicated::with(program, service, records, history) })
+    }
+}
+
+struct Parts<'a> {
+    format: Format,
+    records: Records,
+    history: History,
+    service: &'a [u8],
+    digest: Option<u64>,
+}
+
+impl Parts<'_> {
+    fn of(snapshot: &[u8]) -> Result<Parts<'_>, RestoreError> {
+        let (format, content) = split_format(snapshot)?;
+        let (records, rest) = postcard::take_from_bytes::<Records>(content)?;
+
+        if format == Format::First {
+            let version = if records.position == 0 { NO_VERSION } else { 1 };
+            let history = History { version, changed_at: records.position, ..History::default() };
+
+            return Ok(Parts { format, records, history, service: rest, digest: None });
         }
-        snapshot.into()
-    }
 
-    fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
-        let (records, service) = postcard::take_from_bytes(snapshot)?;
+        let (history, rest) = postcard::take_from_bytes(rest)?;
+        let (service, digest) = rest.split_last_chunk().ok_or(InexactRestore)?;
 
-        // Unlike a request, a state that was saved is not refused for its nesting.
-        Ok(Replicated { service: rmp_serde::from_slice(service)?, records })
+        Ok(Parts { format, records, history, service, digest: Some(u64::from_le_bytes(*digest)) })
     }
 }
 
-pub(super) fn decode_request<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, Refusal> {
-    decode_value(bytes).map_err(|error| Refusal::Undecodable(error.to_string()))
+pub(super) fn undecodable(error: &impl std::fmt::Display, version: u32) -> Refusal {
+    let cause = error.to_string();
+
+    Refusal::Undecodable(format!("{cause:.500}; the group runs version {version} of the service"))
 }
 
-/// Encodes an output or an answer.
-fn encode_result(value: &impl Serialize) -> WriteResult {
-    let encoded = encode_value(value).map_err(|error| Refusal::Unencodable(error.to_string()))?;
+fn to_result(encoded: Encoded) -> WriteResult {
+    let (bytes, _) = encoded.map_err(|error| Refusal::Unencodable(error.to_string()))?;
 
-    if encoded.len() > RESPONSE_BYTES_MAX {
+    if bytes.len() > RESPONSE_BYTES_MAX {
         return Err(Refusal::ResponseTooLarge);
     }
-    Ok(encoded.into_boxed_slice().into())
+    Ok(bytes.into_boxed_slice().into())
 }

@@ -1,18 +1,30 @@
 //! The decisions that end a member's service: a stalled disk, a slow job, another group, and a
 //! request to stop.
 
+use norn_raft::Index;
+
 use super::Member;
 use super::changes::Changes;
 use super::io::{Output, Stop};
 use super::protocol::Refusal;
-use crate::service::Service;
 
 /// Ticks after which a write of the log or a job counts as stalled: an election timeout.
 const STALL_TICKS: u64 = 10;
-/// Ticks for which a leader that stops waits for its successor.
-const HANDOVER_TICKS: u64 = 10;
+/// Ticks for which a member that stops waits for its successor and for the last verdict.
+const STOP_TICKS: u64 = 10;
 
-impl<S: Service, T> Member<S, T> {
+/// What a member waits for before it stops.
+pub(super) struct Stopping {
+    /// The tick at which it stops in any case.
+    deadline: u64,
+    needs_successor: bool,
+    /// The end of its log at the request, and the end of its results once it has applied that.
+    /// Without a verdict on them, another program could replay them to other effects unnoticed.
+    last_index: Index,
+    results_end: Option<u64>,
+}
+
+impl<T> Member<T> {
     pub(super) fn watch_disk(&mut self) {
         let is_stalled = self.replica.ticks_in_write() >= STALL_TICKS;
         if std::mem::replace(&mut self.is_disk_stalled, is_stalled) != is_stalled {
@@ -67,22 +79,37 @@ impl<S: Service, T> Member<S, T> {
         let raft = self.raft();
         let is_current = raft.is_leader() && raft.applied() == raft.last_index();
 
-        if is_founder && is_alone && is_current && self.position == 0 {
+        if is_founder && is_alone && is_current && self.summary.changed_at == 0 {
             self.outputs.push(Output::Stop(Stop::GroupExists(address)));
         }
     }
 
     pub(super) fn begin_stop(&mut self) {
-        let wait_ticks = if self.hand_over() { HANDOVER_TICKS } else { 0 };
+        let needs_successor = self.hand_over();
+        let last_index = self.raft().last_index();
 
-        self.stops_at.get_or_insert(self.tick + wait_ticks);
+        let deadline = self.tick + STOP_TICKS;
+        self.stopping.get_or_insert(Stopping {
+            deadline,
+            needs_successor,
+            last_index,
+            results_end: None,
+        });
     }
 
     pub(super) fn stop_if_due(&mut self) {
-        let raft = self.raft();
-        let has_successor = !raft.is_leader() && !raft.leader().is_none();
+        let raft = self.replica.raft();
+        let Some(stopping) = &mut self.stopping else { return };
 
-        if self.stops_at.is_some_and(|at| has_successor || self.tick >= at) {
+        if raft.applied() >= stopping.last_index {
+            stopping.results_end.get_or_insert(self.unverified.end());
+        }
+        let is_verified = stopping.results_end.is_some_and(|end| end <= self.unverified.first);
+
+        let has_successor = !raft.is_leader() && !raft.leader().is_none();
+        let is_done = is_verified && (has_successor || !stopping.needs_successor);
+
+        if is_done || self.tick >= stopping.deadline {
             self.outputs.push(Output::Stop(Stop::Requested));
         }
     }

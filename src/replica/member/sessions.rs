@@ -37,9 +37,9 @@ struct Session {
 
 impl Sessions {
     /// Calls `execute` unless the write may have been executed before. Returns its result.
-    pub(super) fn execute_once(
+    pub(super) fn execute_once<C>(
         &mut self,
-        write: &Write,
+        write: &Write<C>,
         position: u64,
         execute: impl FnOnce() -> WriteResult,
     ) -> WriteResult {

@@ -6,19 +6,18 @@
 //! ```
 
 use bytes::Bytes;
-use norn_raft::{Index, Snapshot};
-use norn_storage::Disk;
+use norn_raft::{Entry, Index, Snapshot};
+use norn_storage::{Disk, DiskError, DiskRead};
 
 use super::Replica;
 use crate::error::Error;
 use crate::event::Event;
 use crate::log_writer::FileWrite;
 use crate::options::Options;
-use crate::snapshot::job::{Decoded, Job, Work};
+use crate::snapshot::job::{Decoded, Job, Sources, Work};
 use crate::snapshot::receiver::Receiver;
 use crate::snapshot::sender::{Sender, Sizes};
 use crate::snapshot_files as files;
-use crate::state_machine::StateMachine;
 
 /// A snapshot is due after this many bytes of entries, however few they are. Otherwise large
 /// commands would fill the memory and the disk.
@@ -33,13 +32,15 @@ pub(super) struct Snapshots<M> {
     pub(super) sender: Sender,
     pub(super) receiver: Receiver,
     phase: Phase<M>,
+    /// Whether the serving state is to be saved.
+    is_requested: bool,
     interval_entries: u64,
     sizes: Sizes,
 }
 
 enum Phase<M> {
     Idle,
-    /// A job has the state.
+    /// A job has the state, or builds its own.
     Encoding,
     Saving {
         snapshot: Snapshot,
@@ -58,13 +59,14 @@ impl<M> Snapshots<M> {
             sender: Sender::default(),
             receiver: Receiver::default(),
             phase: Phase::Idle,
+            is_requested: false,
             interval_entries: options.snapshot_entries.max(1),
             sizes: Sizes { file_bytes, chunk_bytes: options.snapshot_chunk_bytes.max(1) },
         }
     }
 }
 
-impl<M: StateMachine> Replica<M> {
+impl<M> Replica<M> {
     /// Whether the state is here, and is not about to be replaced.
     pub(crate) fn has_state(&self) -> bool {
         self.state.is_some()
@@ -87,58 +89,151 @@ impl<M: StateMachine> Replica<M> {
         }
 
         let index = self.raft.applied();
-        if self.state_index != index || !self.decide_on_snapshot() {
+        if self.state_index != index || !std::mem::take(&mut self.snapshots.is_requested) {
             return None;
         }
 
+        self.begin_encoding(index);
+        Some(Job(Work::Encode {
+            state: self.state.take()?,
+            snapshot: self.describe_snapshot(index),
+        }))
+    }
+
+    /// The snapshot at `index` without its data. No later change of the members may be applied.
+    pub(crate) fn describe_snapshot(&self, index: Index) -> Snapshot {
         let term = self.raft.term_at(index).expect("the log has the entries after its snapshot");
-        let conf_state = self.raft.conf_state();
-        let snapshot = Snapshot { index, term, conf_state, ..Snapshot::default() };
 
-        self.snapshots.sender.on_snapshot_begun();
-        self.snapshots.phase = Phase::Encoding;
-        Some(Job(Work::Encode { state: self.state.take()?, snapshot }))
+        Snapshot { index, term, conf_state: self.raft.conf_state(), ..Snapshot::default() }
     }
 
-    /// Whether to take a snapshot now. It waits for followers that are catching up from the
-    /// current one, because they would otherwise need the next one too, and so on for ever.
-    fn decide_on_snapshot(&mut self) -> bool {
-        let Snapshots { sender, interval_entries, sizes, .. } = &self.snapshots;
-        let storage = self.raft.storage();
+    /// Has the next job save the serving state. The log must have an entry after its snapshot.
+    pub(crate) fn request_snapshot(&mut self) {
+        self.snapshots.is_requested = true;
+    }
 
-        let last = storage.own_snapshot().index;
+    pub(super) fn request_snapshot_if_due(&mut self) {
+        let last = self.raft.storage().own_snapshot().index;
         let applied = self.raft.applied();
-        let entries = applied.since(last);
-        let bytes = storage.payload_bytes(last, applied) + entries * ENTRY_OVERHEAD_BYTES;
+        let is_needed = self.needs_snapshot_for_follower();
 
-        if sender.wants_new_snapshot() {
-            // A snapshot is named after its index, so a new one needs a new entry.
-            if self.raft.last_index() == last {
-                let _ = self.raft.propose(Default::default());
-            }
-            return entries > 0;
+        // A snapshot is named after its index, so a new one needs a new entry.
+        if is_needed && self.raft.last_index() == last {
+            let _ = self.raft.propose(Default::default());
         }
 
-        let is_due = (entries >= *interval_entries || bytes >= SNAPSHOT_BYTES)
-            && (sizes.file_bytes < LARGE_STATE_BYTES || bytes >= sizes.file_bytes / 2);
-        if !is_due {
-            return false;
-        }
-
-        let behind = sender.followers_before(&self.raft, self.compaction_index(applied));
-        if !behind.is_empty() && bytes < 2 * SNAPSHOT_BYTES.max(sizes.file_bytes) {
-            return false;
-        }
-
-        self.snapshots.sender.abandon(&mut self.raft, behind);
-        true
+        self.snapshots.is_requested = applied > last
+            && (is_needed || self.is_snapshot_due(last))
+            && self.can_replace_snapshot(applied);
     }
 
-    pub(super) fn save_snapshot(&mut self, snapshot: Snapshot, content: Bytes) {
+    /// Whether a follower cannot use the current snapshot.
+    pub(crate) fn needs_snapshot_for_follower(&self) -> bool {
+        self.snapshots.sender.wants_new_snapshot()
+    }
+
+    /// The memory that the applied entries after `index` take.
+    fn bytes_after(&self, index: Index) -> u64 {
+        let applied = self.raft.applied();
+
+        self.raft.storage().payload_bytes(index, applied)
+            + applied.since(index) * ENTRY_OVERHEAD_BYTES
+    }
+
+    /// Whether the entries after `index` are worth a snapshot.
+    pub(crate) fn is_snapshot_due(&self, index: Index) -> bool {
+        let Snapshots { interval_entries, sizes, .. } = self.snapshots;
+        let (entries, bytes) = (self.raft.applied().since(index), self.bytes_after(index));
+
+        (entries >= interval_entries || bytes >= SNAPSHOT_BYTES)
+            && (sizes.file_bytes < LARGE_STATE_BYTES || bytes >= sizes.file_bytes / 2)
+    }
+
+    /// Whether the entries after `index` take more than the snapshot, and are not few.
+    pub(crate) fn has_outgrown_snapshot(&self, index: Index) -> bool {
+        self.bytes_after(index) >= SNAPSHOT_BYTES.max(self.snapshot_bytes())
+    }
+
+    /// Whether the next snapshot must not wait for anybody.
+    pub(crate) fn is_log_too_long(&self) -> bool {
+        let bytes = self.bytes_after(self.raft.storage().own_snapshot().index);
+
+        bytes >= 2 * SNAPSHOT_BYTES.max(self.snapshot_bytes())
+    }
+
+    /// Whether a snapshot at `index` may begin now. It waits for followers that are catching up
+    /// from the current one, because they would otherwise need the next one too, and so on for
+    /// ever.
+    pub(crate) fn can_replace_snapshot(&self, index: Index) -> bool {
+        let Snapshots { sender, phase, .. } = &self.snapshots;
+
+        matches!(phase, Phase::Idle)
+            && index <= self.raft.applied()
+            && (sender.followers_before(&self.raft, self.compaction_index(index)).is_empty()
+                || sender.wants_new_snapshot()
+                || self.is_log_too_long())
+    }
+
+    fn begin_encoding(&mut self, index: Index) {
+        let compaction_index = self.compaction_index(index);
+        let sender = &mut self.snapshots.sender;
+
+        if !sender.wants_new_snapshot() {
+            let behind = sender.followers_before(&self.raft, compaction_index);
+            sender.abandon(&mut self.raft, behind);
+        }
+
+        sender.on_snapshot_begun();
+        self.snapshots.phase = Phase::Encoding;
+    }
+
+    /// Begins a snapshot at `index` that the caller builds, and passes to `finish_encoding`.
+    pub(crate) fn begin_rebuild(&mut self, index: Index) -> Sources {
+        self.begin_encoding(index);
+
+        let last = self.raft.storage().own_snapshot();
+
+        Sources {
+            snapshot: (!last.is_empty()).then(|| files::name_of(last)),
+            entries: self.entries_between(last.index, index),
+        }
+    }
+
+    /// The entries that the state has after `index`.
+    pub(crate) fn applied_after(&self, index: Index) -> Vec<Entry> {
+        self.entries_between(index, self.state_index)
+    }
+
+    fn entries_between(&self, after: Index, last: Index) -> Vec<Entry> {
+        let entries = (after.0 + 1..=last.0).map(|at| self.raft.entry(Index(at)).cloned());
+
+        entries.collect::<Option<_>>().expect("the log has all entries after its snapshot")
+    }
+
+    /// Saves a snapshot with the content of its file. Without one, the last snapshot stays.
+    pub(crate) fn finish_encoding(&mut self, file: Option<(Snapshot, Bytes)>) {
+        assert!(matches!(self.snapshots.phase, Phase::Encoding), "a snapshot has begun");
+
+        let Some((snapshot, content)) = file else {
+            self.snapshots.sender.on_snapshot_failed();
+            self.snapshots.phase = Phase::Idle;
+            return;
+        };
         let file_bytes = content.len() as u64;
 
         self.log.write_file(FileWrite::OwnSnapshot, files::save(&snapshot, content));
         self.snapshots.phase = Phase::Saving { snapshot, file_bytes };
+    }
+
+    /// The piece of the newest snapshot's file that begins at `offset`.
+    pub(crate) fn read_snapshot(
+        &self,
+        disk: &impl DiskRead,
+        offset: u64,
+    ) -> Result<Bytes, DiskError> {
+        let file = files::name_of(self.raft.storage().own_snapshot());
+
+        disk.read_at(&file, offset, 4 * self.snapshots.sizes.chunk_bytes as usize)
     }
 
     pub(super) fn on_decoded(&mut self, decoded: Result<Decoded<M>, Error>) -> Result<(), Error> {
@@ -184,11 +279,11 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Replaces the state and the log with the received snapshot, which is durable now.
-    pub(super) fn install_snapshot(
+    pub(super) fn install_snapshot<O>(
         &mut self,
         disk: &impl Disk,
         snapshot: Snapshot,
-        events: &mut Vec<Event<M::Output>>,
+        events: &mut Vec<Event<O>>,
     ) -> Result<(), Error> {
         let phase = std::mem::replace(&mut self.snapshots.phase, Phase::Idle);
         let Phase::Installing { state, file_bytes } = phase else {
@@ -198,6 +293,7 @@ impl<M: StateMachine> Replica<M> {
         let index = snapshot.index;
         assert!(self.state.replace(state).is_some(), "no job runs during an installation");
         self.state_index = index;
+        self.snapshots.is_requested = false;
         self.raft.storage_mut().apply_snapshot(snapshot).expect("Raft takes only a newer snapshot");
 
         // The snapshot includes the entries that were still to be applied.
@@ -248,10 +344,10 @@ impl<M: StateMachine> Replica<M> {
         Ok(self.log.purge(disk, index)?)
     }
 
-    pub(super) fn poll_transfers(
+    pub(super) fn poll_transfers<O>(
         &mut self,
         disk: &impl Disk,
-        events: &mut Vec<Event<M::Output>>,
+        events: &mut Vec<Event<O>>,
     ) -> Result<(), Error> {
         let Snapshots { sender, receiver, sizes, .. } = &mut self.snapshots;
 

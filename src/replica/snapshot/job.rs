@@ -3,12 +3,11 @@
 
 use bytes::Bytes;
 use norn_raft::{Entry, Snapshot};
-use norn_storage::DiskRead;
+use norn_storage::{DiskRead, FileName};
 
 use crate::error::Error;
 use crate::event::Event;
 use crate::snapshot_files as files;
-use crate::state_machine::StateMachine;
 
 pub(crate) struct Job<M>(pub(crate) Work<M>);
 
@@ -25,12 +24,26 @@ pub(crate) enum Work<M> {
     DecodeReceived,
 }
 
-/// The result of a [`Job`].
-pub(crate) struct FinishedJob<M: StateMachine>(pub(crate) Outcome<M>);
+/// What a state can be built from without the one that serves: a snapshot, and the entries after
+/// it.
+pub(crate) struct Sources {
+    pub(crate) snapshot: Option<FileName>,
+    pub(crate) entries: Vec<Entry>,
+}
 
-pub(crate) enum Outcome<M: StateMachine> {
-    Applied { state: M, events: Vec<Event<M::Output>> },
-    Encoded { state: M, snapshot: Snapshot, content: Bytes },
+/// The result of a [`Job`]. `O` is the output of a command.
+pub(crate) struct FinishedJob<M, O>(pub(crate) Outcome<M, O>);
+
+pub(crate) enum Outcome<M, O> {
+    Applied {
+        state: M,
+        events: Result<Vec<Event<O>>, Error>,
+    },
+    /// The snapshot and the content of its file, unless the state cannot be saved.
+    Encoded {
+        state: M,
+        file: Option<(Snapshot, Bytes)>,
+    },
     Decoded(Result<Decoded<M>, Error>),
 }
 
@@ -41,32 +54,42 @@ pub(crate) struct Decoded<M> {
     pub(crate) file_bytes: u64,
 }
 
-impl<M: StateMachine> Job<M> {
-    /// Does the work, and blocks until it is done.
-    pub(crate) fn run(self, disk: &impl DiskRead) -> FinishedJob<M> {
+impl<M> Job<M> {
+    /// Does the work with one of the three functions, and blocks until it is done.
+    pub(crate) fn run<O>(
+        self,
+        disk: &impl DiskRead,
+        apply: impl Fn(&mut M, &Entry) -> Result<O, Error>,
+        save: impl FnOnce(&M) -> Option<Bytes>,
+        restore: impl FnOnce(&[u8]) -> Result<M, Error>,
+    ) -> FinishedJob<M, O> {
         FinishedJob(match self.0 {
             Work::Apply { mut state, commands } => {
-                let apply = |Entry { index, data: command, .. }| {
-                    let output = state.apply(&command);
-                    Event::Applied { index, command, output }
+                let apply = |entry: Entry| {
+                    let output = apply(&mut state, &entry)?;
+                    Ok(Event::Applied { index: entry.index, command: entry.data, output })
                 };
 
                 let events = commands.into_iter().map(apply).collect();
                 Outcome::Applied { state, events }
             }
             Work::Encode { state, snapshot } => {
-                let content = files::encode(Snapshot { data: state.save(), ..snapshot.clone() });
-                Outcome::Encoded { state, snapshot, content }
+                let encode = |data| files::encode(Snapshot { data, ..snapshot.clone() });
+                let content = save(&state).map(encode);
+
+                Outcome::Encoded { state, file: content.map(|content| (snapshot, content)) }
             }
-            Work::DecodeReceived => Outcome::Decoded(decode_received(disk)),
+            Work::DecodeReceived => Outcome::Decoded(decode_received(disk, restore)),
         })
     }
 }
 
-fn decode_received<M: StateMachine>(disk: &impl DiskRead) -> Result<Decoded<M>, Error> {
+fn decode_received<M>(
+    disk: &impl DiskRead,
+    restore: impl FnOnce(&[u8]) -> Result<M, Error>,
+) -> Result<Decoded<M>, Error> {
     let (mut snapshot, file_bytes) = files::read(disk, &files::being_received())?;
     let data = std::mem::take(&mut snapshot.data);
 
-    let state = M::restore(&data).map_err(Error::Restore)?;
-    Ok(Decoded { state, snapshot, file_bytes })
+    Ok(Decoded { state: restore(&data)?, snapshot, file_bytes })
 }

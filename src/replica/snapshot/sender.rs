@@ -1,6 +1,6 @@
 //! Streams the leader's snapshot file to followers, within a window, and sends again what is lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use norn_raft::{Index, Message, NodeId, ProgressState, RawNode};
 use norn_storage::{DiskError, DiskRead};
@@ -22,11 +22,14 @@ const STALL_TICKS: u32 = 100;
 #[derive(Default)]
 pub(crate) struct Sender {
     transfers: BTreeMap<NodeId, Transfer>,
-    /// Followers that have installed the snapshot, and still need the entries after it.
-    catching_up: BTreeSet<NodeId>,
+    /// Followers that have installed the snapshot, and still need the entries after it. Each has
+    /// the last index that it has matched, and the ticks since.
+    catching_up: BTreeMap<NodeId, (Index, u32)>,
     failures: Vec<(NodeId, TransferError)>,
     /// Whether a follower cannot use the current snapshot.
     needs_new_snapshot: bool,
+    /// Whether the next snapshot has begun, after which the current one's file is removed.
+    is_being_replaced: bool,
 }
 
 struct Transfer {
@@ -49,7 +52,7 @@ impl Sender {
 
         // A member rejects a snapshot that does not list it.
         self.needs_new_snapshot |= !members.voters.contains(&to) && !members.learners.contains(&to);
-        if self.needs_new_snapshot {
+        if self.needs_new_snapshot || self.is_being_replaced {
             let is_delivered = false;
             raft.report_snapshot(to, is_delivered);
             return;
@@ -128,6 +131,15 @@ impl Sender {
         for to in stalled {
             self.fail(raft, to, TransferError::Stalled);
         }
+
+        // A follower that has died must not hold up the next snapshot.
+        for (id, progress) in raft.progress() {
+            if let Some((matched, ticks)) = self.catching_up.get_mut(&id) {
+                *ticks = if progress.matched > *matched { 0 } else { *ticks + 1 };
+                *matched = progress.matched;
+            }
+        }
+        self.catching_up.retain(|_, (_, ticks)| *ticks < STALL_TICKS);
     }
 
     fn fail(&mut self, raft: &mut RawNode, to: NodeId, error: TransferError) {
@@ -177,7 +189,7 @@ impl Sender {
 
     fn forget_finished(&mut self, raft: &RawNode) {
         if !raft.is_leader() {
-            *self = Sender::default();
+            *self = Sender { is_being_replaced: self.is_being_replaced, ..Sender::default() };
             return;
         }
 
@@ -188,24 +200,24 @@ impl Sender {
             let is_sending = progress.state == ProgressState::Snapshot;
 
             if !is_sending {
-                self.catching_up.insert(*to);
+                self.catching_up.insert(*to, (progress.matched, 0));
             }
             is_sending && transfer.id.term == raft.term()
         });
 
-        self.catching_up.retain(|id| progress_of(*id).is_some());
+        self.catching_up.retain(|id, _| progress_of(*id).is_some());
     }
 
     /// Whether a new snapshot is needed, and no transfer reads the current one.
     pub(crate) fn wants_new_snapshot(&self) -> bool {
-        self.needs_new_snapshot && self.transfers.is_empty()
+        self.needs_new_snapshot && !self.is_being_replaced && self.transfers.is_empty()
     }
 
     /// The followers that would need another snapshot if the log were compacted up to `index`.
     pub(crate) fn followers_before(&self, raft: &RawNode, index: Index) -> Vec<NodeId> {
         let is_behind = |(id, progress): &(NodeId, &norn_raft::Progress)| {
             self.transfers.contains_key(id)
-                || (self.catching_up.contains(id) && progress.matched < index)
+                || (self.catching_up.contains_key(id) && progress.matched < index)
         };
 
         raft.progress().filter(is_behind).map(|(id, _)| id).collect()
@@ -220,12 +232,17 @@ impl Sender {
 
     /// No transfer begins until [`Sender::on_snapshot_replaced`], because the file will be removed.
     pub(crate) fn on_snapshot_begun(&mut self) {
-        self.needs_new_snapshot = true;
+        self.is_being_replaced = true;
         self.catching_up.clear();
+    }
+
+    pub(crate) fn on_snapshot_failed(&mut self) {
+        self.is_being_replaced = false;
     }
 
     pub(crate) fn on_snapshot_replaced(&mut self, raft: &mut RawNode) {
         self.needs_new_snapshot = false;
+        self.is_being_replaced = false;
 
         for to in std::mem::take(&mut self.transfers).into_keys() {
             let is_delivered = false;

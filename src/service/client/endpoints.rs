@@ -96,7 +96,7 @@ impl Endpoints {
                 Ok(member) => greeted.push(member),
                 Err(failure) => failures.push(failure),
             }
-            group = greetings::find_majority(given, &greetings_of(&greeted));
+            group = greetings::find_serving_group(given, &greetings_of(&greeted));
         }
 
         if greeted.is_empty() {
@@ -105,7 +105,7 @@ impl Endpoints {
 
         let greetings = greetings_of(&greeted);
         let is_named = self.target.name.is_some();
-        let group = group.or_else(|| greetings::find_sole_group(given, &greetings, is_named));
+        let group = group.or_else(|| greetings::find_last_group(given, &greetings, is_named));
 
         let chosen = greeted.into_iter().find(|member| Some(member.welcome.group) == group);
         chosen.ok_or_else(|| Failure::unsent(describe_doubt(&greetings), false))
@@ -143,7 +143,8 @@ fn greetings_of(greeted: &[Greeted]) -> Vec<Greeting> {
         address: address.clone(),
         group: welcome.group,
         members: welcome.addresses.clone(),
-        peers: welcome.peers.clone(),
+        peers: welcome.surroundings.peers.clone(),
+        has_leader: welcome.surroundings.has_leader,
     };
 
     greeted.iter().map(greeting).collect()

@@ -5,19 +5,24 @@ mod ledger;
 use std::error::Error;
 use std::process::ExitCode;
 
-use norn_service::{Client, Config, Server};
+use norn_service::{Client, Config, Saved, Server, ServerError};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::ledger::{Command, Ledger};
 
 const USAGE: &str = "\
 usage: ledger MEMBERS create|join|open|start DIRECTORY ADDRESS
+       ledger MEMBERS recover DIRECTORY ADDRESS SOURCE
        ledger MEMBERS deposit ACCOUNT AMOUNT
        ledger MEMBERS transfer FROM TO AMOUNT
        ledger MEMBERS balance ACCOUNT
        ledger MEMBERS members
        ledger MEMBERS remove ADDRESS
-MEMBERS is a list of addresses, such as 127.0.0.1:7001,127.0.0.1:7002";
+       ledger MEMBERS snapshot
+       ledger MEMBERS backup FILE
+       ledger show SOURCE
+MEMBERS is a list of addresses, such as 127.0.0.1:7001,127.0.0.1:7002
+SOURCE is a backup, or the directory of a member that has stopped";
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -32,12 +37,22 @@ async fn main() -> ExitCode {
 }
 
 async fn run(arguments: &[&str]) -> Result<(), Box<dyn Error>> {
+    if let ["show", source] = *arguments {
+        println!("{:#?}", Saved::<Ledger>::read(source).await?);
+        return Ok(());
+    }
+
     let (members, words) = arguments.split_first().ok_or(USAGE)?;
     let client = Client::<Ledger>::new(members.split(','));
+    let config = |dir, address| Config::new(dir, address).peers(members.split(','));
 
     match *words {
-        [mode @ ("create" | "join" | "open" | "start"), dir, address] => {
-            serve(mode, Config::new(dir, address).peers(members.split(','))).await?;
+        ["create", dir, address] => serve(Server::create(config(dir, address))).await?,
+        ["join", dir, address] => serve(Server::join(config(dir, address))).await?,
+        ["open", dir, address] => serve(Server::open(config(dir, address))).await?,
+        ["start", dir, address] => serve(Server::open_or_join(config(dir, address))).await?,
+        ["recover", dir, address, source] => {
+            serve(Server::recover(config(dir, address), source)).await?;
         }
         ["deposit", account, amount] => {
             let amount = parse_amount(amount)?;
@@ -60,20 +75,24 @@ async fn run(arguments: &[&str]) -> Result<(), Box<dyn Error>> {
             client.remove_member(address).await?;
             println!("ok");
         }
+        ["snapshot"] => {
+            client.snapshot().await?;
+            println!("ok");
+        }
+        ["backup", file] => {
+            client.backup(file).await?;
+            println!("ok");
+        }
         _ => return Err(USAGE.into()),
     }
     Ok(())
 }
 
-async fn serve(mode: &str, config: Config) -> Result<(), Box<dyn Error>> {
+async fn serve(
+    start: impl Future<Output = Result<Server<Ledger>, ServerError>>,
+) -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-
-    let server = match mode {
-        "create" => Server::<Ledger>::create(config).await?,
-        "join" => Server::join(config).await?,
-        "open" => Server::open(config).await?,
-        _ => Server::open_or_join(config).await?,
-    };
+    let server = start.await?;
 
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;

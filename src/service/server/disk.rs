@@ -10,8 +10,8 @@ use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, Fi
 use tokio::sync::Notify;
 
 use crate::error::ServerError;
+use crate::saved::LOCK_FILE;
 
-const LOCK_FILE: &str = "lock";
 /// Marks a group that was created at the address of another group's member.
 pub(super) const CONFLICT_FILE: &str = "conflict";
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use norn_replica::member::{self, FinishedJob, Member, Output, Refusal, Status, Stop};
-use norn_replica::{NodeId, Service};
+use norn_replica::NodeId;
+use norn_replica::member::{self, FinishedJob, Job, Member, Output, Refusal, Status, Stop};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -22,30 +22,35 @@ use super::telemetry::Telemetry;
 use crate::config::Config;
 use crate::error::ServerError;
 use crate::input::{Input, Responder};
+use crate::threads::on_large_stack;
 
 /// Inputs that wait for the loop, and that one turn takes. Beyond them, connections are not read.
 const INPUTS_MAX: usize = 4096;
-/// The time after which a job begins no further query.
-const QUERY_SLICE: Duration = Duration::from_millis(5);
 /// The time between two messages that keep the links to the other members open.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct EventLoop<S: Service> {
-    member: Member<S, Responder>,
+pub(super) struct EventLoop {
+    member: Member<Responder>,
     disk: ThreadedDisk,
     dir: PathBuf,
     started_at: Instant,
     probed_at: Instant,
     inputs: mpsc::Receiver<Input>,
     shutdown: oneshot::Receiver<()>,
-    /// Each job returns its kind and its duration too.
-    jobs: JoinSet<(FinishedJob<S>, &'static str, Duration)>,
+    jobs: JoinSet<EndedJob>,
     peers: Peers,
     listener: Arc<Listener>,
     accepting: AbortOnDropHandle<()>,
     status: Published,
     telemetry: Telemetry,
     span: tracing::Span,
+}
+
+struct EndedJob {
+    finished: FinishedJob,
+    kind: &'static str,
+    is_in_background: bool,
+    took: Duration,
 }
 
 /// The status for others. However the member stops, it then names no leader.
@@ -64,13 +69,13 @@ pub(super) struct Handles {
     pub(super) shutdown: oneshot::Sender<()>,
 }
 
-impl<S: Service> EventLoop<S> {
+impl EventLoop {
     pub(super) fn new(
-        member: Member<S, Responder>,
+        member: Member<Responder>,
         disk: ThreadedDisk,
         socket: TcpListener,
         config: Config,
-    ) -> (EventLoop<S>, Handles) {
+    ) -> (EventLoop, Handles) {
         let span = tracing::info_span!("member", address = %config.address);
 
         let (input_sender, inputs) = mpsc::channel(INPUTS_MAX);
@@ -136,9 +141,9 @@ impl<S: Service> EventLoop<S> {
                 () = self.disk.progress.notified() => None,
                 () = &mut tick => None,
                 Some(finished) = self.jobs.join_next() => {
-                    let (finished, kind, took) = finished.map_err(ServerError::Panic)?;
+                    let EndedJob { finished, kind, is_in_background, took } = finished.map_err(ServerError::Panic)?;
 
-                    self.telemetry.on_job(kind, took);
+                    self.telemetry.on_job(kind, took, is_in_background);
                     Some(member::Input::Finished(Box::new(finished)))
                 }
                 request = &mut self.shutdown, if !self.shutdown.is_terminated() => match request {
@@ -171,7 +176,7 @@ impl<S: Service> EventLoop<S> {
 
     fn take_turn(
         &mut self,
-        inputs: impl Iterator<Item = member::Input<S, Responder>>,
+        inputs: impl Iterator<Item = member::Input<Responder>>,
     ) -> Result<Option<Stop>, ServerError> {
         let outputs = self.member.turn(inputs, &mut self.disk, self.started_at.elapsed());
         let outputs = outputs.map_err(|source| self.error(source))?;
@@ -181,17 +186,27 @@ impl<S: Service> EventLoop<S> {
             stop = self.handle_output(output).or(stop);
         }
 
-        if let Some(job) = self.member.take_job(Responder::has_room) {
-            let reader = self.disk.reader();
-
-            self.jobs.spawn_blocking(move || {
-                let (kind, began_at) = (job.kind(), std::time::Instant::now());
-                let finished = job.run(&reader, || began_at.elapsed() >= QUERY_SLICE);
-
-                (finished, kind, began_at.elapsed())
-            });
+        while let Some(job) = self.member.take_job(Responder::has_room) {
+            self.spawn(job);
         }
         Ok(stop)
+    }
+
+    fn spawn(&mut self, job: Job) {
+        let (kind, is_in_background) = (job.kind(), job.is_in_background());
+        let reader = self.disk.reader();
+
+        let run = move || {
+            let began_at = std::time::Instant::now();
+            let finished = job.run(&reader, || began_at.elapsed());
+
+            EndedJob { finished, kind, is_in_background, took: began_at.elapsed() }
+        };
+
+        match kind {
+            "save" | "restore" => self.jobs.spawn(on_large_stack(run)),
+            _ => self.jobs.spawn_blocking(run),
+        };
     }
 
     fn handle_output(&mut self, output: Output<Responder>) -> Option<Stop> {
@@ -211,7 +226,18 @@ impl<S: Service> EventLoop<S> {
             Output::MembersChanged => Telemetry::on_members_changed(&self.publish_status().members),
             Output::SnapshotSaved(index) => {
                 let bytes = self.publish_status().snapshot_bytes;
-                tracing::info!(index = index.0, bytes, "saved a snapshot");
+                self.telemetry.on_snapshot_saved(index.0, bytes);
+            }
+            Output::SnapshotFailed(cause) => self.telemetry.on_snapshot_failed(&cause),
+            Output::ReplayFailed(cause) => self.telemetry.on_replay_failed(&cause),
+            Output::Disputed(difference) => tracing::error!(
+                "members differ, and no majority agrees: {difference}. The group serves no call \
+                 until one does. Start the members that are down, and remove any member whose \
+                 program has changed without a new Service::VERSION"
+            ),
+            Output::Upgraded(version) => {
+                self.publish_status();
+                tracing::info!(version, "the group has changed to a new version of the service");
             }
             Output::SnapshotInstalled(index) => {
                 tracing::info!(index = index.0, "installed the leader's snapshot");
@@ -257,7 +283,7 @@ impl<S: Service> EventLoop<S> {
     }
 }
 
-fn to_member_input<S: Service>(input: Input) -> member::Input<S, Responder> {
+fn to_member_input(input: Input) -> member::Input<Responder> {
     match input {
         Input::Request(request, responder) => member::Input::Request(responder, request),
         Input::Message(from, message, _bytes) => member::Input::Message(from, message),

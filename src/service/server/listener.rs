@@ -21,7 +21,7 @@ use crate::config::{Config, split_address};
 use crate::error::ConnectionError;
 use crate::input::Input;
 use crate::tls::Tls;
-use crate::wire::{self, Connection, FRAME_BYTES_MAX, Hello, Welcome, frames};
+use crate::wire::{self, Connection, FRAME_BYTES_MAX, Hello, Surroundings, Welcome, frames};
 
 /// Clients beyond this are turned away, and go to another member.
 const CLIENTS_MAX: usize = 10_000;
@@ -149,6 +149,7 @@ impl Listener {
 
         match hello {
             Hello::Client => self.serve_client(connection, welcome.silence_max()).await,
+            Hello::EarlierMember { from, .. } => Err(ConnectionError::EarlierRelease(from.address)),
             Hello::Member { from, .. }
                 if !self.may_be_member(&connection.certificates, &from.address) =>
             {
@@ -178,7 +179,10 @@ impl Listener {
             member: self.identity.member.id,
             addresses: status.members.iter().map(|member| member.address.clone()).collect(),
             request_timeout: self.request_timeout,
-            peers: self.peers.clone(),
+            surroundings: Surroundings {
+                peers: self.peers.clone(),
+                has_leader: status.leader.is_some(),
+            },
         }
     }
 
@@ -197,8 +201,10 @@ impl Listener {
             }
 
             let on_progress = || _ = self.has_moved.fetch_or(is_large, Ordering::Relaxed);
-            let (message, _) = frames::decode(&connection.reader.read(len, on_progress).await?)?;
+            let body = connection.reader.read(len, on_progress).await?;
 
+            // A later release may send messages that this one does not know.
+            let Ok(message) = postcard::from_bytes(frames::verify(&body)?) else { continue };
             self.pass_on(Input::Message(from.clone(), message, permit)).await?;
         }
     }

@@ -44,12 +44,17 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
 
 /// The value in a frame's body, and the bytes that follow it.
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<(T, &[u8]), ConnectionError> {
+    postcard::take_from_bytes(verify(body)?).map_err(|_| ConnectionError::BadFrame)
+}
+
+/// The content of a frame's body.
+pub(crate) fn verify(body: &[u8]) -> Result<&[u8], ConnectionError> {
     let (value, crc) = body.split_last_chunk().ok_or(ConnectionError::BadFrame)?;
+
     if crc32c::crc32c(value) != u32::from_le_bytes(*crc) {
         return Err(ConnectionError::BadFrame);
     }
-
-    postcard::take_from_bytes(value).map_err(|_| ConnectionError::BadFrame)
+    Ok(value)
 }
 
 impl Reader {

@@ -22,6 +22,8 @@ enum Addition {
         lags: BTreeMap<String, u64>,
         log_bytes: u64,
         snapshot_bytes: u64,
+        version: u32,
+        programs: BTreeMap<String, u32>,
     },
 }
 
@@ -36,8 +38,10 @@ pub(crate) fn encode(number: u64, mut response: Response) -> Vec<u8> {
             lags: std::mem::take(&mut status.lags),
             log_bytes: status.log_bytes,
             snapshot_bytes: status.snapshot_bytes,
+            version: status.version,
+            programs: std::mem::take(&mut status.programs),
         },
-        Err(refusal @ (Refusal::Overloaded(_) | Refusal::DiskStalled)) => {
+        Err(refusal @ (Refusal::Overloaded(_) | Refusal::DiskStalled | Refusal::Disputed)) => {
             Addition::Refusal(std::mem::replace(refusal, Refusal::Busy))
         }
         Err(refusal @ Refusal::NotPermitted) => {
@@ -56,13 +60,15 @@ pub(crate) fn decode(body: &[u8]) -> Result<(u64, Response), ConnectionError> {
     match (postcard::from_bytes(rest), &mut response.result) {
         (Ok(Addition::Refusal(refusal)), result) => *result = Err(refusal),
         (
-            Ok(Addition::Status { committed, lags, log_bytes, snapshot_bytes }),
+            Ok(Addition::Status { committed, lags, log_bytes, snapshot_bytes, version, programs }),
             Ok(Reply::Status(status)),
         ) => {
             status.committed = committed;
             status.lags = lags;
             status.log_bytes = log_bytes;
             status.snapshot_bytes = snapshot_bytes;
+            status.version = version;
+            status.programs = programs;
         }
         _ => {}
     }

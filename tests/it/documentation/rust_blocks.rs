@@ -8,7 +8,7 @@ mod compiled;
 
 use std::path::Path;
 
-const COMPILED: [&str; 7] = [
+const COMPILED: [&str; 11] = [
     include_str!("rust_blocks/compiled.rs"),
     // This needs `--cfg madsim`, so the step `cluster-tier` of `.ci/run` compiles it.
     include_str!("../../../sim/examples/manual.rs"),
@@ -18,6 +18,10 @@ const COMPILED: [&str; 7] = [
     include_str!("../../../src/replica/examples/three_replicas.rs"),
     include_str!("../../../src/service/ledger/ledger.rs"),
     include_str!("../../../src/service/ledger/main.rs"),
+    include_str!("../../../src/service/scheduler/main.rs"),
+    include_str!("../../../src/service/scheduler/simulation.rs"),
+    include_str!("../../../src/service/scheduler/v1.rs"),
+    include_str!("../../../src/service/scheduler/v2.rs"),
 ];
 
 fn without_indentation(code: &str) -> String {

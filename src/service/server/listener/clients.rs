@@ -18,6 +18,8 @@ use crate::wire::{Connection, FRAME_BYTES_MAX, responses};
 
 /// Requests of one connection without a response. Beyond them, it is not read.
 const REQUESTS_MAX: usize = 1024;
+/// Waits count apart from those, or they would keep out the writes that end them.
+const WAITS_MAX: usize = 16_384;
 /// The longest request, with room for what surrounds it.
 const REQUEST_FRAME_BYTES_MAX: usize = REQUEST_BYTES_MAX + 4096;
 /// The longest encoding of a request's number, with which its frame begins.
@@ -32,7 +34,15 @@ const KEEP_ALIVES_PER_SILENCE: u32 = 4;
 /// What the two directions of a connection share.
 struct Requests {
     slots: Arc<Semaphore>,
+    wait_slots: Arc<Semaphore>,
     has_begun: Notify,
+}
+
+impl Requests {
+    fn is_idle(&self) -> bool {
+        self.slots.available_permits() == REQUESTS_MAX
+            && self.wait_slots.available_permits() == WAITS_MAX
+    }
 }
 
 impl Listener {
@@ -49,8 +59,11 @@ impl Listener {
         };
 
         let Connection { reader, writer, certificates } = connection;
-        let requests =
-            Requests { slots: Arc::new(Semaphore::new(REQUESTS_MAX)), has_begun: Notify::new() };
+        let requests = Requests {
+            slots: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            wait_slots: Arc::new(Semaphore::new(WAITS_MAX)),
+            has_begun: Notify::new(),
+        };
         let (responses, queue) = mpsc::unbounded_channel();
 
         let Err(error) = tokio::select! {
@@ -88,17 +101,28 @@ impl Listener {
 
         loop {
             let len = reader.length(FRAME_BYTES_MAX).await?;
-            let slot = requests.slots.clone().acquire_owned().await.expect("it is never closed");
+            let mut slot =
+                requests.slots.clone().acquire_owned().await.expect("it is never closed");
             requests.has_begun.notify_one();
 
-            let (number, admitted) = read_request(&mut reader, &account, len).await?;
+            let (number, mut admitted) = read_request(&mut reader, &account, len).await?;
+            if let Ok((Request::Wait(..), _)) = admitted {
+                match requests.wait_slots.clone().try_acquire_owned() {
+                    Ok(wait_slot) => slot = wait_slot,
+                    Err(_) => {
+                        admitted =
+                            Err(Refusal::Overloaded(format!("{WAITS_MAX} waits of one client")));
+                    }
+                }
+            }
+
             let responder = |charge| {
                 let ticket = Ticket { number, _slot: slot, charge };
                 Responder::Remote { responses: responses.clone(), ticket }
             };
 
             match admitted {
-                Ok((Request::Change(change), _)) if !self.may_change(certificates, &change) => {
+                Ok((request, _)) if !self.is_permitted(certificates, &request) => {
                     responder(None).respond(refuse(Refusal::NotPermitted));
                 }
                 Ok((request, charge)) => {
@@ -109,10 +133,15 @@ impl Listener {
         }
     }
 
-    fn may_change(&self, certificates: &[CertificateDer], change: &Change) -> bool {
-        let addresses = match change {
-            Change::Join(peer) => vec![peer.address.clone()],
-            Change::Remove(_) => self.welcome().addresses,
+    /// A backup has the whole state, and also what no query shows.
+    fn is_permitted(&self, certificates: &[CertificateDer], request: &Request) -> bool {
+        let addresses = match request {
+            Request::Change(Change::Join(peer)) => vec![peer.address.clone()],
+            Request::Change(Change::Remove(_)) | Request::Snapshot | Request::ReadSnapshot(..) => {
+                self.welcome().addresses
+            }
+            Request::Write(_) | Request::Query(_) | Request::Wait(..) => return true,
+            Request::Members | Request::Status => return true,
         };
 
         addresses.iter().any(|address| self.may_be_member(certificates, address))
@@ -129,8 +158,7 @@ impl Listener {
     ) -> Result<Infallible, ConnectionError> {
         loop {
             let mut batch = Vec::new();
-            let is_idle = requests.slots.available_permits() == REQUESTS_MAX;
-            if is_idle {
+            if requests.is_idle() {
                 requests.has_begun.notified().await;
             }
 

@@ -14,7 +14,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Notes {
-    count: u64,
+    pub(crate) count: u64,
     texts: BTreeMap<u64, String>,
 }
 

@@ -2,9 +2,11 @@
 
 mod calls;
 mod connections;
+mod disasters;
 mod group;
 mod identity;
 mod limits;
 mod members;
 mod stored_data;
 mod tls;
+mod waits;

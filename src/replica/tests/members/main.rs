@@ -1,0 +1,6 @@
+//! Members of a service on a network without faults, in situations that no seed makes on purpose.
+
+mod differences;
+mod group;
+mod restarts;
+mod upgrades;
