@@ -153,6 +153,8 @@ impl EventLoop {
                 }
             };
 
+            self.gather_local_calls(&mut arrived).await;
+
             let has_moved = self.listener.has_moved.swap(false, Ordering::Relaxed);
             let own_inputs =
                 own_input.into_iter().chain(has_moved.then_some(member::Input::Transfer));
@@ -171,6 +173,16 @@ impl EventLoop {
                 tick.as_mut().reset(deadline);
                 self.on_tick();
             }
+        }
+    }
+
+    /// Tokio runs a woken task next, so each local call would otherwise get an entry of its own.
+    async fn gather_local_calls(&mut self, arrived: &mut Vec<Input>) {
+        if arrived.iter().any(|input| matches!(input, Input::Request(_, Responder::Local(_)))) {
+            tokio::task::yield_now().await;
+
+            let room = INPUTS_MAX - arrived.len();
+            arrived.extend(std::iter::from_fn(|| self.inputs.try_recv().ok()).take(room));
         }
     }
 
