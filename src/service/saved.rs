@@ -113,7 +113,7 @@ impl PartialBackup {
         self.file.sync_all()?;
         member::check_backup(fs::read(&self.temporary)?.into()).map_err(io::Error::other)?;
 
-        fs::rename(&self.temporary, &self.target)?;
+        entries::rename(&self.temporary, &self.target)?;
         entries::sync_dir(entries::parent(&self.target))
     }
 }

@@ -1,12 +1,12 @@
 //! When a member saves a snapshot. The leader marks a batch as a checkpoint, and then gives each
 //! member a turn to save the state of that position, so that they can compare it.
 
-use norn_raft::{Index, Snapshot};
+use norn_raft::Index;
 use norn_storage::DiskRead;
 
 use super::Member;
-use super::digests::{Results, StateDigest};
-use super::drafts::{Draft, SaveError, Serving};
+use super::digests::StateDigest;
+use super::drafts::{Checkpoint, Draft, SaveError, Serving};
 use super::io::Output;
 use super::job::Task;
 use super::protocol::{Refusal, Reply, Saving, SnapshotId};
@@ -45,14 +45,6 @@ pub(super) struct Checkpoints {
     /// Whether the snapshot is that of the serving state, which no other member has at its index.
     is_unshared: bool,
     kept_until: u64,
-}
-
-pub(super) struct Checkpoint {
-    /// It has no data yet.
-    pub(super) snapshot: Snapshot,
-    pub(super) position: u64,
-    /// The unverified results of the serving state, which the rebuilt one must have too.
-    pub(super) results: Results,
 }
 
 impl Checkpoints {
@@ -159,7 +151,8 @@ impl<T> Member<T> {
                 self.replica.request_snapshot();
                 self.checkpoints.is_unshared = true;
             }
-            Err(SaveError::Unsavable(cause)) => {
+            Err(SaveError::Unsavable(error)) => {
+                let cause = error.to_string();
                 let position = self.finish_checkpoint();
                 self.checkpoints.retry_at = self.tick + RETRY_TICKS;
                 self.checkpoints.is_unshared = false;

@@ -10,8 +10,7 @@ use bytes::Bytes;
 use norn_raft::{Entry, EntryKind, Snapshot, codec};
 use norn_storage::DiskRead;
 
-use super::checkpoints::Checkpoint;
-use super::digests::StateDigest;
+use super::digests::{Results, StateDigest};
 use super::replicated::Replicated;
 use crate::error::{Difference, Error, RestoreError};
 use crate::service::program::Program;
@@ -20,6 +19,14 @@ use crate::snapshot_files as files;
 
 /// The serving state is digested only if it serializes within this time, because its clients wait.
 const QUICK_SAVE: Duration = Duration::from_millis(20);
+
+pub(super) struct Checkpoint {
+    /// It has no data yet.
+    pub(super) snapshot: Snapshot,
+    pub(super) position: u64,
+    /// The unverified results of the serving state, which the rebuilt one must have too.
+    pub(super) results: Results,
+}
 
 /// A snapshot that is not known to restore yet.
 pub(super) struct Draft {
@@ -39,7 +46,15 @@ pub(super) enum SaveError {
     /// The last snapshot and the log do not give the serving state, which must be saved itself.
     Replay(String),
     /// The state would not be restored, so the log must stay.
-    Unsavable(String),
+    Unsavable(Unsavable),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unsavable {
+    #[error("it cannot be serialized: {0}")]
+    Serialize(RestoreError),
+    #[error("it cannot be restored: {0}")]
+    Restore(RestoreError),
 }
 
 /// A snapshot without its data, the content of its file, and its digest.
@@ -110,23 +125,20 @@ fn failed_replay(error: Error) -> SaveError {
 }
 
 /// A snapshot lets the log be purged, so it must first have been restored once.
-pub(super) fn save_and_check(state: &Replicated) -> Result<(Bytes, StateDigest), String> {
+pub(super) fn save_and_check(state: &Replicated) -> Result<(Bytes, StateDigest), Unsavable> {
     let (data, digest) = save(state)?;
 
     restore(&state.program, &data)?;
     Ok((data, digest))
 }
 
-fn save(state: &Replicated) -> Result<(Bytes, StateDigest), String> {
-    state.save().map_err(|error| format!("it cannot be serialized: {error}"))
+fn save(state: &Replicated) -> Result<(Bytes, StateDigest), Unsavable> {
+    state.save().map_err(Unsavable::Serialize)
 }
 
-fn restore(program: &Program, data: &[u8]) -> Result<Replicated, String> {
-    let cause = |error| match error {
-        Error::Restore(cause) => cause,
-        other => RestoreError::from(other),
-    };
-
-    Replicated::restore(program, data)
-        .map_err(|error| format!("it cannot be restored: {}", cause(error)))
+fn restore(program: &Program, data: &[u8]) -> Result<Replicated, Unsavable> {
+    Replicated::restore(program, data).map_err(|error| match error {
+        Error::Restore(cause) => Unsavable::Restore(cause),
+        other => Unsavable::Restore(other.into()),
+    })
 }

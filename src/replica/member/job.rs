@@ -7,9 +7,8 @@ use bytes::Bytes;
 use norn_raft::Entry;
 use norn_storage::DiskRead;
 
-use super::checkpoints::Checkpoint;
 use super::digests::StateDigest;
-use super::drafts::{self, Checked, Draft, SaveError, Serving};
+use super::drafts::{self, Checked, Checkpoint, Draft, SaveError, Serving};
 use super::protocol::{Read, Refusal};
 use super::replicated::{AppliedBatch, Replicated};
 use crate::service::program::Program;

@@ -141,7 +141,8 @@ impl Saved {
         let history = History { version, changed_at: position, ..History::default() };
 
         let state = Replicated::with(&program, service, records, history);
-        let (data, _) = save_and_check(&state).map_err(Error::Unsavable)?;
+        let (data, _) =
+            save_and_check(&state).map_err(|error| Error::Unsavable(error.to_string()))?;
         drop(state);
 
         let snapshot = Snapshot {
