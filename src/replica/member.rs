@@ -1,5 +1,5 @@
-//! One member of a group that keeps a [`Service`], without any I/O. `norn-service` runs it on
-//! sockets and files, and `norn-service-sim` in a simulation.
+//! One member of a group that keeps a [`Service`](crate::Service), without any I/O. `norn-service`
+//! runs it on sockets and files, and `norn-service-sim` in a simulation.
 //!
 //! A write goes to the leader, which adds the time and proposes it in a batch. The member that has
 //! the client responds when it applies that batch itself.
