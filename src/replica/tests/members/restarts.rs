@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use norn_replica::member::{Change, Input, Peer, Program, Request, encode_value};
-use norn_replica::{NodeId, Service};
+use norn_replica::Service;
+use norn_replica::member::{Input, Program, Refusal, Request, encode_value};
 
 use crate::group::Group;
 
@@ -110,11 +110,11 @@ fn two_busy_members_do_not_keep_handing_over() {
     for at in 0..2 {
         group.give(at, query());
     }
+
+    // A new leader proposes nothing until its job has ended, so the write waits at each in turn.
+    group.give(0, Input::Stop);
     let term = group.member(0).raft().term();
 
-    for _ in 0..2 {
-        let join = Change::Join(Peer { id: NodeId(3), address: "2".to_owned() });
-        group.give(0, Input::Request((), Request::Change(join)));
-    }
-    assert!(group.member(0).raft().term().0 <= term.0 + 2);
+    assert_eq!(group.write::<Duration>(0, ()), Err(Refusal::Unavailable));
+    assert_eq!(group.member(0).raft().term().0, term.0 + 2);
 }
