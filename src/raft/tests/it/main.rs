@@ -3,6 +3,7 @@
 mod async_writes;
 mod cluster;
 mod codec;
+mod deferred_commits;
 mod outdated_members;
 mod quorum;
 mod ready;
