@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskRead, FileName};
+use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName};
 
 pub mod entries;
 #[doc(hidden)]
@@ -190,6 +190,15 @@ impl LayeredReader {
         synced.map_err(|error| to_disk_error(file, "sync", &error))
     }
 
+    /// Only a start reads a finished segment of the log, so its pages can serve the next one.
+    fn evict(&self, file: &FileName) {
+        let handle = self.lock_state().writing.get(file).map(|writing| Arc::clone(&writing.handle));
+
+        if let Some(handle) = handle {
+            os::evict(&handle);
+        }
+    }
+
     /// Closes some of the files that are open for writing.
     fn close(&self, is_closed: impl Fn(&FileName) -> bool) -> Result<(), DiskError> {
         let closed: Vec<_> =
@@ -256,6 +265,7 @@ impl LayeredReader {
             DiskOp::MakeDir { dir } if self.path(dir).is_some() && !self.is_dir(dir) => {
                 conflict(dir, "create")
             }
+            DiskOp::Sync { file } if self.lock_state().writing.contains_key(file) => Ok(()),
             DiskOp::Sync { file } | DiskOp::SyncDir { dir: file } if self.path(file).is_none() => {
                 Err(DiskError::NotFound { file: file.clone() })
             }
@@ -470,6 +480,10 @@ impl Disk for LayeredDisk {
             if self.is_stopped {
                 return Err(DiskError::Latched);
             }
+            if let (DiskQueue::Log, DiskOp::Close { file }) = (batch.queue, op) {
+                self.files.evict(file);
+            }
+
             self.files.run(op)?;
             ran += 1;
             Ok(())

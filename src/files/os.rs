@@ -1,9 +1,9 @@
 //! What differs between Linux and macOS.
 
 #[cfg(target_os = "linux")]
-pub(crate) use linux::{preallocate, try_lock_as_etcd};
+pub(crate) use linux::{evict, preallocate, try_lock_as_etcd};
 #[cfg(not(target_os = "linux"))]
-pub(crate) use macos::{preallocate, try_lock_as_etcd};
+pub(crate) use macos::{evict, preallocate, try_lock_as_etcd};
 
 #[cfg(target_os = "linux")]
 mod linux {
@@ -13,7 +13,12 @@ mod linux {
     use nix::errno::Errno;
     use nix::fcntl::{FcntlArg, fcntl};
     use nix::libc;
-    use rustix::fs::{FallocateFlags, fallocate};
+    use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+
+    /// Drops a file's clean pages from the page cache. That is only a hint.
+    pub(crate) fn evict(file: &File) {
+        let _ = fadvise(file, 0, None, Advice::DontNeed);
+    }
 
     /// Allocates the first `len` bytes of a file. It never becomes shorter.
     pub(crate) fn preallocate(file: &File, len: u64) -> io::Result<()> {
@@ -49,6 +54,9 @@ mod macos {
 
     use rustix::fs::{FallocateFlags, fallocate};
     use rustix::io::Errno;
+
+    /// The system takes no such hint.
+    pub(crate) fn evict(_: &File) {}
 
     /// The system allocates only after the end of a file, and rustix then sets the length. That
     /// would cut a longer file off.
