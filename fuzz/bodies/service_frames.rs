@@ -53,10 +53,16 @@ pub fn body(mut bytes: &[u8]) {
 
 /// A member that passes a message on must not change it.
 fn check_message(content: &[u8]) {
-    let Ok(message) = postcard::from_bytes::<PeerMessage>(content) else { return };
-    let encode = |message: &PeerMessage| postcard::to_vec(message).expect("it is plain data");
+    let Some(message) = PeerMessage::decode(&content.to_vec().into()) else { return };
+    let encode = |message: &PeerMessage| {
+        let mut bytes = Vec::new();
+        message.encode(&mut bytes);
 
-    let copy = postcard::from_bytes(&encode(&message)).expect("a member reads its own messages");
+        assert_eq!(bytes.len(), message.encoded_len());
+        bytes
+    };
+
+    let copy = PeerMessage::decode(&encode(&message).into()).expect("it reads its own messages");
     assert_eq!(encode(&copy), encode(&message));
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use norn_harness::failure::{CheckResult, Failure};
 use norn_replica::Bytes;
-use norn_replica::member::{Batch, Program, Refusal, State, Write, WriteId};
+use norn_replica::member::{Batch, Program, Refusal, State, Write, WriteId, WriteResult};
 
 pub(crate) use self::reference::RESTORABLE;
 use self::reference::Reference;
@@ -123,7 +123,7 @@ impl<'a> Model<'a> {
         &mut self,
         position: u64,
         encoded: &Bytes,
-        results: &[Result<Bytes, Refusal>],
+        results: &[(WriteId, WriteResult)],
     ) -> Result<bool, Failure> {
         if position != self.position() + 1 {
             let known = self.batches.get((position - self.first_position - 1) as usize);
@@ -141,7 +141,7 @@ impl<'a> Model<'a> {
         self.change_release(self.releases.with_version(batch.version))?;
         self.reference.wake_if_due(batch.time)?;
 
-        for (write, result) in batch.writes.iter().zip(results) {
+        for (write, (_, result)) in batch.writes.iter().zip(results) {
             self.check_is_known(write.command)?;
 
             let is_skipped = matches!(result, Err(Refusal::Forgotten | Refusal::Undecodable(_)));

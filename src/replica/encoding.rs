@@ -6,6 +6,7 @@
 
 mod decoder;
 mod encoder;
+mod input;
 mod tokens;
 
 use std::fmt::Display;
@@ -15,12 +16,20 @@ use serde::de::DeserializeOwned;
 
 use self::decoder::Decoder;
 use self::encoder::Encoder;
+pub use self::encoder::Out;
+pub(crate) use self::encoder::Sink;
+use self::input::Lender;
+pub use self::input::Pieces;
+pub(crate) use self::input::Source;
+use self::tokens::Tokens;
 pub(crate) use self::tokens::variant_name;
 
 /// The deepest nesting of a request or a result. Every container, variant and `Some` counts.
 const VALUE_DEPTH_MAX: usize = 256;
 /// The same for a state, which a host saves and restores on a large stack.
 const STATE_DEPTH_MAX: usize = 2048;
+/// Most requests and results fit into a buffer of this size, which then never grows.
+const USUAL_VALUE_BYTES: usize = 64;
 
 /// Why a value cannot be encoded.
 #[derive(Debug, thiserror::Error)]
@@ -49,14 +58,19 @@ impl serde::de::Error for DecodeError {
 /// # Errors
 /// The value nests too deeply, or its `Serialize` has failed.
 pub fn encode_value(value: &impl Serialize) -> Result<Vec<u8>, EncodeError> {
-    Ok(encode_with_digest(value)?.0)
+    let mut bytes = Vec::with_capacity(USUAL_VALUE_BYTES);
+    let mut out = Out::whole(&mut bytes);
+    value.serialize(&mut Encoder::new(Some(&mut out), VALUE_DEPTH_MAX).without_digest())?;
+
+    Ok(bytes)
 }
 
 /// The digest does not depend on the order within a map or a sequence, because serde writes a hash
 /// set like a list. Stored data contains digests, so they must never change.
 pub(crate) fn encode_with_digest(value: &impl Serialize) -> Result<(Vec<u8>, u64), EncodeError> {
-    let mut bytes = Vec::new();
-    let digest = value.serialize(&mut Encoder::new(Some(&mut bytes), VALUE_DEPTH_MAX))?;
+    let mut bytes = Vec::with_capacity(USUAL_VALUE_BYTES);
+    let mut out = Out::whole(&mut bytes);
+    let digest = value.serialize(&mut Encoder::new(Some(&mut out), VALUE_DEPTH_MAX))?;
 
     Ok((bytes, digest))
 }
@@ -64,7 +78,7 @@ pub(crate) fn encode_with_digest(value: &impl Serialize) -> Result<(Vec<u8>, u64
 /// Appends a state to `out`, if there is one. Returns its digest.
 pub(crate) fn encode_state(
     state: &impl Serialize,
-    out: Option<&mut Vec<u8>>,
+    out: Option<&mut Out>,
 ) -> Result<u64, EncodeError> {
     state.serialize(&mut Encoder::new(out, STATE_DEPTH_MAX))
 }
@@ -74,8 +88,12 @@ pub(crate) fn encode_state(
 /// # Errors
 /// The bytes are those of another type, have a field that `T` lacks, or nest too deeply.
 pub fn decode_value<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let mut decoder = Decoder::new(bytes, VALUE_DEPTH_MAX);
+    let mut decoder = Decoder::new(Tokens(bytes), VALUE_DEPTH_MAX);
     let value = decoder.decode()?;
+
+    if !decoder.is_at_end() {
+        return Err(DecodeError("further bytes follow the value".to_owned()));
+    }
 
     // serde reads a tagged enum or a flattened struct from a buffer, and skips its unknown fields.
     if decoder.may_have_buffered() {
@@ -85,9 +103,11 @@ pub fn decode_value<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, 
     Ok(value)
 }
 
-/// The caller must compare the result's digest with the one that was saved.
-pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    Decoder::new(bytes, STATE_DEPTH_MAX).decode()
+/// Reads up to the state's end. The caller must compare its digest with the one that was saved.
+pub(crate) fn decode_state<T: DeserializeOwned>(pieces: &mut Pieces) -> Result<T, DecodeError> {
+    let lent = &bumpalo::Bump::new();
+
+    Decoder::new(Lender { pieces, lent }, STATE_DEPTH_MAX).decode()
 }
 
 pub(crate) fn hash(seed: u64, bytes: &[u8]) -> u64 {

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use norn_raft::{Entry, HardState, Index, Message, Snapshot, Term, codec};
-use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalMark, WalSnapshot};
+use norn_storage::wal::{Save, UnencodedEntry, Wal, WalHardState, WalMark, WalSnapshot};
 use norn_storage::{BatchId, Disk, DiskBatch, DiskError, DiskOp, DiskQueue};
 
 use crate::{snapshot_files as files, wal_end};
@@ -201,21 +201,18 @@ impl LogWriter {
             self.wal.skip_to(&wal_record(snapshot), state, &mut ops);
         }
 
-        // Encoded entries go into one system call, so that no sector is ever half written.
-        let entries = appends.iter().flat_map(|append| &append.entries);
-        let entries: Vec<WalEntry> = entries.map(wal_entry).collect();
+        let mut entries = appends.iter().flat_map(|append| &append.entries).peekable();
 
         let must_sync = !ops.is_empty()
-            || !entries.is_empty()
+            || entries.peek().is_some()
             || own_snapshot.is_some()
             || (state.term, state.vote) != (self.synced.term, self.synced.vote)
             || self.synced.commit < self.wanted_commit;
 
         if must_sync {
             let snapshot = own_snapshot.as_ref().map(wal_record);
-            let save =
-                Save { entries: &entries, state: Some(wal_state(*state)), snapshot, sync: true };
-            self.wal.append(&save, &mut ops);
+            let save = Save { entries: &[], state: Some(wal_state(*state)), snapshot, sync: true };
+            self.wal.append_unencoded(&save, entries.map(wal_entry), &mut ops);
         }
         ops
     }
@@ -238,8 +235,8 @@ impl LogWriter {
     }
 }
 
-fn wal_entry(entry: &Entry) -> WalEntry {
-    WalEntry { term: entry.term.0, index: entry.index.0, data: codec::encode_entry(entry) }
+fn wal_entry(entry: &Entry) -> UnencodedEntry<'_> {
+    UnencodedEntry::new(entry.kind as u8, entry.term.0, entry.index.0, &entry.data)
 }
 
 pub(crate) fn wal_state(state: HardState) -> WalHardState {

@@ -29,6 +29,8 @@ mod roster;
 mod saved;
 mod serving;
 mod sessions;
+mod sorted_queue;
+mod subscribers;
 mod verdicts;
 
 use std::time::Duration;
@@ -42,6 +44,7 @@ use self::checkpoints::Checkpoints;
 pub use self::client_session::ClientSession;
 use self::clock::GroupClock;
 use self::digests::Results;
+pub use self::drafts::JobDisk;
 use self::expiry::Expiry;
 pub use self::identity::Identity;
 pub use self::io::{Input, Output, Stop};
@@ -59,7 +62,9 @@ use self::replicated::{NO_VERSION, Replicated, Summary};
 use self::roster::Roster;
 pub use self::saved::{BACKUP_HEADER, Saved, check_backup};
 use self::serving::Stopping;
-pub use crate::encoding::{DecodeError, EncodeError, decode_value, encode_value};
+pub use self::sessions::{Value, WriteResult};
+use self::subscribers::Subscribers;
+pub use crate::encoding::{DecodeError, EncodeError, Out, Pieces, decode_value, encode_value};
 use crate::error::Error;
 use crate::options::Options;
 use crate::recovery;
@@ -126,6 +131,10 @@ pub struct Member<T> {
     announced_time: Option<(Term, Duration)>,
     tick: u64,
     next_tick_at: Duration,
+    /// The commit index at the last tick.
+    committed_at_tick: Index,
+    /// The last tick in which this member has told its leader that it has requests.
+    asked_for_commits_at: Option<u64>,
     /// The term and the leader to which the pending requests were sent.
     leadership: (Term, NodeId),
     /// The last tick with a message from that leader.
@@ -133,6 +142,7 @@ pub struct Member<T> {
     /// Present while this member leads.
     changes: Option<Changes>,
     leading: Option<Leading>,
+    subscribers: Subscribers,
     expiry: Expiry,
     is_disk_stalled: bool,
     /// The tick until which the members are known to differ without a verdict.
@@ -198,7 +208,7 @@ impl<T> Member<T> {
         rollback::check(disk)?;
 
         let options = replica_options(&identity, &settings);
-        let restore = |snapshot: Option<&[u8]>| match snapshot {
+        let restore = |snapshot: Option<&mut Pieces>| match snapshot {
             Some(snapshot) => Replicated::restore(&program, snapshot),
             None => Ok(Replicated::new(&program)),
         };
@@ -224,10 +234,13 @@ impl<T> Member<T> {
             announced_time: None,
             tick: 0,
             next_tick_at: now + settings.heartbeat,
+            committed_at_tick: replica.raft().committed(),
+            asked_for_commits_at: None,
             leadership: (replica.raft().term(), NodeId::NONE),
             heard_leader_at: 0,
             changes: None,
             leading: None,
+            subscribers: Subscribers::default(),
             expiry: Expiry::new(settings.retention_ticks),
             is_disk_stalled: false,
             disputed_until: 0,
@@ -376,7 +389,7 @@ impl<T> Member<T> {
         let read = |query, seen| Ordered::Read(Read { query, seen });
 
         match request {
-            Request::Status => self.respond(token, Ok(Reply::Status(self.status()))),
+            Request::Status => self.respond(token, Ok(Reply::Status(self.status().into()))),
             Request::Query(query) => self.pending.add_read(token, read(query, None), self.tick),
             Request::Wait(query, seen) => {
                 self.pending.add_read(token, read(query, Some(seen)), self.tick);
@@ -460,6 +473,9 @@ impl<T> Member<T> {
             }
             PeerMessage::Poll(poll) => self.on_poll(from.id, poll),
             PeerMessage::Report(report) => self.on_report(from.id, *report),
+            PeerMessage::HasRequests => {
+                self.subscribers.add(self.replica.raft_mut(), from.id, self.tick);
+            }
             PeerMessage::Forward(_) | PeerMessage::Probe => {}
         }
         Ok(())
@@ -505,6 +521,8 @@ impl<T> Member<T> {
     fn on_tick(&mut self) {
         self.tick += 1;
         self.replica.tick();
+        self.committed_at_tick = self.raft().committed();
+        self.subscribers.expire(self.replica.raft_mut(), self.tick);
 
         if let Some(changes) = &mut self.changes {
             changes.on_tick(self.replica.raft());
@@ -568,6 +586,12 @@ impl<T> Member<T> {
             return;
         }
 
+        if !self.pending.is_empty()
+            && self.asked_for_commits_at.replace(self.tick) != Some(self.tick)
+        {
+            self.outputs.push(Output::Send(leader, PeerMessage::HasRequests));
+        }
+
         while let Some(writes) = self.outgoing.take_batch() {
             self.outputs.push(Output::Send(leader, PeerMessage::Forward(writes)));
         }
@@ -578,6 +602,7 @@ impl<T> Member<T> {
         let raft = self.replica.raft();
         self.changes = raft.is_leader().then(|| Changes::new(raft, self.tick));
         self.leading = None;
+        self.asked_for_commits_at = None;
         self.checkpoints.has_turn = false;
         self.expiry = Expiry::new(self.settings.retention_ticks);
 

@@ -5,22 +5,25 @@
 
 use bytes::Bytes;
 use norn_raft::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Snapshot, Term, codec};
-use norn_storage::snap_file::SnapName;
-use norn_storage::wal::{InspectedWal, Save, Wal, WalHardState, WalPosition, WalSnapshot};
+use norn_storage::snap_file::{SnapError, SnapName};
+use norn_storage::wal::{InspectedWal, Save, Wal, WalHardState, WalPosition};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
+use crate::encoding::Pieces;
 use crate::error::Error;
 use crate::log_writer::{wal_record, wal_state};
 use crate::options::Options;
+use crate::snapshot::file_reader::{self, Restored};
+use crate::snapshot::file_writer::FileWriter;
 use crate::{snapshot_files as files, wal_end};
 
 const WAL_DIR: &str = "wal";
+/// The size in which a start reads the snapshot.
+const PIECE_BYTES: usize = 256 << 10;
 
-pub(crate) struct Recovered {
+pub(crate) struct Recovered<M> {
     pub(crate) wal: Wal,
-    pub(crate) snapshot: Snapshot,
-    /// The length of the snapshot's file.
-    pub(crate) snapshot_bytes: u64,
+    pub(crate) restored: Restored<M>,
     pub(crate) state: HardState,
     pub(crate) entries: Vec<Entry>,
 }
@@ -49,35 +52,44 @@ fn create_wal(disk: &mut impl Disk, options: &Options) -> Result<Wal, Error> {
     Ok(Wal::create(disk, FileName::new(WAL_DIR), owner(options.id), options.wal)?)
 }
 
-/// Creates a member whose log begins after `snapshot`.
+/// Creates a member whose log begins after `snapshot`, which has this `data`.
 pub(crate) fn create_at(
     disk: &mut impl Disk,
     options: &Options,
-    mut snapshot: Snapshot,
+    snapshot: &Snapshot,
+    data: Bytes,
 ) -> Result<(), Error> {
     let mut wal = create_wal(disk, options)?;
 
-    let data = std::mem::take(&mut snapshot.data);
-    let mut ops = files::save(&snapshot, files::encode(Snapshot { data, ..snapshot.clone() }));
+    let mut ops = FileWriter::whole(snapshot, data).ops;
+    files::adopt_saved(snapshot, &mut ops);
 
     let state = HardState { term: snapshot.term, vote: NodeId::NONE, commit: snapshot.index };
-    wal.skip_to(&wal_record(&snapshot), wal_state(state), &mut ops);
+    wal.skip_to(&wal_record(snapshot), wal_state(state), &mut ops);
     wal.append(&Save { entries: &[], state: None, snapshot: None, sync: true }, &mut ops);
 
     Ok(ops.iter().try_for_each(|op| disk.execute(op))?)
 }
 
-/// The snapshot and the later entries of the member `id`. It changes no file.
-pub(crate) fn read(disk: &impl DiskRead, id: NodeId) -> Result<(Snapshot, Vec<Entry>), Error> {
-    let (snapshot, _, inspected) = inspect(disk, id)?;
+/// The state of the member `id` at its snapshot, and the later entries. It changes no file.
+pub(crate) fn read<M>(
+    disk: &impl DiskRead,
+    id: NodeId,
+    restore: impl FnOnce(Option<&mut Pieces>) -> Result<M, Error>,
+) -> Result<(Restored<M>, Vec<Entry>), Error> {
+    let (restored, inspected) = inspect(disk, id, restore)?;
     let entries = inspected.replay().entries.iter();
 
     let entries = entries.map(|entry| codec::decode_entry(entry.data.clone()));
-    Ok((snapshot, entries.collect::<Result<_, _>>()?))
+    Ok((restored, entries.collect::<Result<_, _>>()?))
 }
 
-/// The snapshot, which may be empty, the length of its file, and the log.
-fn inspect(disk: &impl DiskRead, id: NodeId) -> Result<(Snapshot, u64, InspectedWal), Error> {
+/// `restore` gets the newest snapshot, if there is one.
+fn inspect<M>(
+    disk: &impl DiskRead,
+    id: NodeId,
+    restore: impl FnOnce(Option<&mut Pieces>) -> Result<M, Error>,
+) -> Result<(Restored<M>, InspectedWal), Error> {
     let dir = FileName::new(WAL_DIR);
     if !Wal::exists(disk, &dir)? {
         check_is_empty(disk).map_err(|_| Error::MissingLog)?;
@@ -86,13 +98,8 @@ fn inspect(disk: &impl DiskRead, id: NodeId) -> Result<(Snapshot, u64, Inspected
 
     // The record with index 0 marks the start of a WAL, and has no file.
     let record = Wal::newest_snapshot(disk, &dir)?.filter(|record| record.index > 0);
-    let (snapshot, snapshot_bytes) = match record {
-        Some(WalSnapshot { index, term, .. }) => {
-            files::read(disk, &SnapName { term, index }.file(&files::dir()))?
-        }
-        None => (Snapshot::default(), 0),
-    };
-    let start = WalPosition { index: snapshot.index.0, term: snapshot.term.0 };
+    let (index, term) = record.map_or((0, 0), |record| (record.index, record.term));
+    let start = WalPosition { index, term };
 
     let inspected = InspectedWal::read(disk, &dir, start)?;
     if inspected.replay().metadata != owner(id) {
@@ -103,15 +110,30 @@ fn inspect(disk: &impl DiskRead, id: NodeId) -> Result<(Snapshot, u64, Inspected
     {
         return Err(Error::ShortenedLog);
     }
-    Ok((snapshot, snapshot_bytes, inspected))
+
+    if index == 0 {
+        let state = restore(None)?;
+        return Ok((Restored { state, snapshot: Snapshot::default(), file_bytes: 0 }, inspected));
+    }
+
+    let file = SnapName { term, index }.file(&files::dir());
+    let restored = file_reader::restore(disk, &file, PIECE_BYTES, |pieces| restore(Some(pieces)))?;
+    if files::name_of(&restored.snapshot) != file {
+        return Err(SnapError::Corrupt { file, what: "it has another snapshot's content" }.into());
+    }
+    Ok((restored, inspected))
 }
 
-pub(crate) fn open(disk: &mut impl Disk, options: &Options) -> Result<Recovered, Error> {
+pub(crate) fn open<M>(
+    disk: &mut impl Disk,
+    options: &Options,
+    restore: impl FnOnce(Option<&mut Pieces>) -> Result<M, Error>,
+) -> Result<Recovered<M>, Error> {
     // Opening may write, so the owner is checked first. Another member's log must stay intact.
-    let (mut snapshot, snapshot_bytes, inspected) = inspect(disk, options.id)?;
-    if snapshot.is_empty() {
+    let (mut restored, inspected) = inspect(disk, options.id, restore)?;
+    if restored.snapshot.is_empty() {
         let voters = options.initial_voters.clone();
-        snapshot.conf_state = ConfState { voters, ..ConfState::default() };
+        restored.snapshot.conf_state = ConfState { voters, ..ConfState::default() };
     }
 
     let (wal, replay) = Wal::open_inspected(disk, inspected, options.wal)?;
@@ -123,7 +145,7 @@ pub(crate) fn open(disk: &mut impl Disk, options: &Options) -> Result<Recovered,
     }
 
     let state = recover_hard_state(replay.state.unwrap_or_default(), &entries);
-    Ok(Recovered { wal, snapshot, snapshot_bytes, state, entries })
+    Ok(Recovered { wal, restored, state, entries })
 }
 
 fn owner(id: NodeId) -> Bytes {
@@ -185,7 +207,7 @@ mod tests {
         create(&mut disk, &options(1)).unwrap();
         let writes = disk.ops();
 
-        assert!(matches!(open(&mut disk, &options(2)), Err(Error::ForeignLog(_))));
+        assert!(matches!(open(&mut disk, &options(2), |_| Ok(())), Err(Error::ForeignLog(_))));
         assert!(matches!(create(&mut disk, &options(2)), Err(Error::MemberExists)));
         assert_eq!(disk.ops(), writes);
     }
@@ -194,7 +216,7 @@ mod tests {
     fn empty_disk_is_not_taken_for_a_member() {
         let mut disk = MemDisk::new();
 
-        assert!(matches!(open(&mut disk, &options(1)), Err(Error::NoMember)));
+        assert!(matches!(open(&mut disk, &options(1), |_| Ok(())), Err(Error::NoMember)));
         assert_eq!(disk.ops(), 0);
     }
 }

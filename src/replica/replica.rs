@@ -12,16 +12,21 @@ use norn_raft::{
 use norn_storage::Disk;
 
 use self::snapshots::Snapshots;
+use crate::encoding::Pieces;
 use crate::error::Error;
 use crate::event::Event;
 use crate::log_writer::{LogWrite, LogWriter, Written};
 use crate::options::Options;
 use crate::recovery::{self, Recovered};
+use crate::snapshot::file_reader::Restored;
+use crate::snapshot::file_writer::FileWriter;
 use crate::snapshot::job::{FinishedJob, Job, Outcome, Work};
 use crate::state_machine::StateMachine;
 
 /// A job keeps the outputs of its commands, which may be much larger than those.
 const COMMANDS_PER_JOB_MAX: usize = 8;
+/// Commands of this size take longer to apply than to pass to another thread.
+const FULL_JOB_BYTES: usize = 16 << 10;
 
 /// One member of a group. Call any of its methods, and then [`Replica::poll`].
 pub struct Replica<M> {
@@ -57,9 +62,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Recovers the member from `disk`. An empty disk is an error.
     pub fn open(disk: &mut impl Disk, options: &Options) -> Result<Replica<M>, Error> {
-        let restore = |snapshot: Option<&[u8]>| match snapshot {
-            Some(snapshot) => M::restore(snapshot).map_err(Error::Restore),
-            None => Ok(M::default()),
+        let restore = |snapshot: Option<&mut Pieces>| {
+            snapshot.map_or_else(|| Ok(M::default()), restore_whole)
         };
 
         Replica::open_with(disk, options, restore, M::on_change)
@@ -80,8 +84,8 @@ impl<M: StateMachine> Replica<M> {
             let finished = job.run(
                 disk,
                 |state, entry| Ok(state.apply(&entry.data)),
-                |state| Some(state.save()),
-                |snapshot| M::restore(snapshot).map_err(Error::Restore),
+                |state, snapshot| Some(FileWriter::whole(snapshot, state.save())),
+                restore_whole,
             );
             self.finish_job(finished, &mut events)?;
         }
@@ -93,7 +97,7 @@ impl<M> Replica<M> {
     pub(crate) fn open_with(
         disk: &mut impl Disk,
         options: &Options,
-        restore: impl FnOnce(Option<&[u8]>) -> Result<M, Error>,
+        restore: impl FnOnce(Option<&mut Pieces>) -> Result<M, Error>,
         on_change: fn(&mut M, &ConfChange),
     ) -> Result<Replica<M>, Error> {
         let config = options.raft_config()?;
@@ -101,11 +105,9 @@ impl<M> Replica<M> {
         // A replica that has failed on this disk may have left completions behind.
         while disk.poll().is_some() {}
 
-        let Recovered { wal, mut snapshot, snapshot_bytes, state: hard_state, entries } =
-            recovery::open(disk, options)?;
-
-        let data = std::mem::take(&mut snapshot.data);
-        let state = restore((!snapshot.is_empty()).then_some(&data))?;
+        let Recovered { wal, restored, state: hard_state, entries } =
+            recovery::open(disk, options, restore)?;
+        let Restored { state, snapshot, file_bytes } = restored;
 
         Ok(Replica {
             state_index: snapshot.index,
@@ -115,7 +117,7 @@ impl<M> Replica<M> {
             committed: VecDeque::new(),
             applying: Vec::new(),
             reads: Vec::new(),
-            snapshots: Snapshots::new(options, snapshot_bytes),
+            snapshots: Snapshots::new(options, file_bytes),
             on_change,
         })
     }
@@ -201,7 +203,7 @@ impl<M> Replica<M> {
     }
 
     /// The next job, if one is due and the last is finished. Call it right after a poll.
-    pub(crate) fn take_job(&mut self) -> Option<Job<M>> {
+    fn take_job(&mut self) -> Option<Job<M>> {
         if !self.has_state() {
             return None;
         }
@@ -209,7 +211,7 @@ impl<M> Replica<M> {
         self.take_snapshot_job().or_else(|| self.take_commands())
     }
 
-    fn take_commands(&mut self) -> Option<Job<M>> {
+    pub(crate) fn take_commands(&mut self) -> Option<Job<M>> {
         let mut commands = Vec::new();
 
         while commands.len() < COMMANDS_PER_JOB_MAX
@@ -223,6 +225,15 @@ impl<M> Replica<M> {
 
         let state = self.state.take_if(|_| !commands.is_empty())?;
         Some(Job(Work::Apply { state, commands }))
+    }
+
+    /// Whether the committed entries fill a job, or include a change of the members.
+    pub(crate) fn has_full_job(&self) -> bool {
+        let entries = || self.committed.iter().map(|(entry, _)| entry);
+
+        self.committed.len() >= COMMANDS_PER_JOB_MAX
+            || entries().any(|entry| !is_command(entry))
+            || entries().map(|entry| entry.data.len()).sum::<usize>() >= FULL_JOB_BYTES
     }
 
     fn advance_state_to(&mut self, index: Index) {
@@ -385,6 +396,12 @@ impl<M> Replica<M> {
             }
         }
     }
+}
+
+fn restore_whole<M: StateMachine>(snapshot: &mut Pieces) -> Result<M, Error> {
+    let bytes = snapshot.take_rest().map_err(|error| Error::Restore(error.into()))?;
+
+    M::restore(bytes).map_err(Error::Restore)
 }
 
 /// A new leader's first entry is empty, and so is a membership change that it has dropped.

@@ -10,13 +10,18 @@ use crate::error::Error;
 
 /// A large file is synced after this many bytes. Otherwise one sync writes all of it, and holds up
 /// those of the WAL.
-const SYNC_INTERVAL_BYTES: u64 = 8 << 20;
+pub(crate) const SYNC_INTERVAL_BYTES: u64 = 8 << 20;
+
+/// The protobuf tags with which a file begins: those of its two fields, and that of the state.
+pub(crate) const CRC_TAG: u8 = 0x08;
+pub(crate) const SNAPSHOT_TAG: u8 = 0x12;
+pub(crate) const DATA_TAG: u8 = 0x0a;
 
 pub(crate) fn dir() -> FileName {
     FileName::new("snap")
 }
 
-fn being_saved() -> FileName {
+pub(crate) fn being_saved() -> FileName {
     dir().join("next")
 }
 
@@ -28,39 +33,15 @@ pub(crate) fn name_of(snapshot: &Snapshot) -> FileName {
     SnapName { term: snapshot.term.0, index: snapshot.index.0 }.file(&dir())
 }
 
-/// Reads and verifies a snapshot. Also returns the length of its file.
-pub(crate) fn read(disk: &impl DiskRead, file: &FileName) -> Result<(Snapshot, u64), Error> {
-    // A read stops at the end of the file, so this reads the whole file.
-    let content = disk.read_at(file, 0, usize::MAX)?;
-
-    Ok((decode(file, &content)?, content.len() as u64))
-}
-
 pub(crate) fn decode(file: &FileName, content: &Bytes) -> Result<Snapshot, Error> {
     Ok(codec::decode_snapshot(snap_file::decode(file, content)?)?)
 }
 
-/// The content of a snapshot's file.
-pub(crate) fn encode(snapshot: Snapshot) -> Bytes {
-    let encoded = codec::encode_snapshot(&snapshot);
-
-    // The state may be large, so at most two copies of it exist at once.
-    drop(snapshot);
-    snap_file::encode(&encoded)
-}
-
-pub(crate) fn save(snapshot: &Snapshot, mut content: Bytes) -> Vec<DiskOp> {
-    let file = being_saved();
-    let len = content.len() as u64;
-    let mut ops = Vec::new();
-
-    for offset in (0..len).step_by(SYNC_INTERVAL_BYTES as usize) {
-        let piece = content.split_to(content.len().min(SYNC_INTERVAL_BYTES as usize));
-        write_piece(&file, offset, piece, len, &mut ops);
-    }
-
-    ops.extend(rename(file, snapshot));
-    ops
+/// Makes the file that was saved durable, and gives it its final name.
+pub(crate) fn adopt_saved(snapshot: &Snapshot, ops: &mut Vec<DiskOp>) {
+    ops.push(DiskOp::Sync { file: being_saved() });
+    ops.push(DiskOp::Close { file: being_saved() });
+    ops.extend(rename(being_saved(), snapshot));
 }
 
 /// Emits the write of the next piece of a file that will have `len` bytes.

@@ -24,6 +24,8 @@ use crate::input::{Input, Responder};
 use crate::tls::Tls;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
+/// A longer timeout could overflow the clock, and means the same.
+const TIMEOUT_MAX: Duration = Duration::from_hours(24 * 365 * 30);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// A client that has been idle for longer asks for the group's position before it writes.
@@ -234,7 +236,7 @@ impl<S: Service> Client<S> {
 
     async fn request_status(&self, request: Request) -> Result<Status, CallError> {
         match self.call(request, Instant::now()).await?.1 {
-            Reply::Status(status) => Ok(status),
+            Reply::Status(status) => Ok(*status),
             _ => Err(unexpected_reply()),
         }
     }
@@ -247,7 +249,7 @@ impl<S: Service> Client<S> {
     /// ends once a majority has been reached again.
     async fn call_without_deadline(&self, request: &Request) -> Result<Replied, CallError> {
         loop {
-            let failure = match self.shared.attempt(request).await {
+            let failure = match self.shared.attempt(request, Instant::now()).await {
                 Ok(replied) => return Ok(replied),
                 Err(failure) => failure,
             };
@@ -266,21 +268,21 @@ impl<S: Service> Client<S> {
         request: Request,
         began_at: Instant,
     ) -> (Result<Replied, CallError>, u64) {
-        let mut last = CallError::Refused(Refusal::Unavailable);
+        let mut last = None;
         let mut attempts = 0;
 
         let retry = async {
             let mut backoff = BACKOFF_MIN;
 
             loop {
-                let result = self.shared.attempt(&request).await;
+                let result = self.shared.attempt(&request, began_at).await;
                 attempts +=
                     u64::from(!result.as_ref().is_err_and(|failure| !failure.may_have_arrived));
 
                 match result {
                     Ok(reply) => return Ok(reply),
                     Err(failure) if failure.is_final => return Err(failure.error),
-                    Err(failure) => last = failure.error,
+                    Err(failure) => last = Some(Box::new(failure.error)),
                 }
 
                 tokio::time::sleep(backoff).await;
@@ -288,9 +290,10 @@ impl<S: Service> Client<S> {
             }
         };
 
-        let remaining = self.timeout.saturating_sub(began_at.elapsed());
-        let result = tokio::time::timeout(remaining, retry).await.unwrap_or_else(|_| {
-            let (timeout, last) = (self.timeout, last.into());
+        let deadline = began_at + self.timeout.min(TIMEOUT_MAX);
+        let result = tokio::time::timeout_at(deadline, retry).await.unwrap_or_else(|_| {
+            let timeout = self.timeout;
+            let last = last.unwrap_or_else(|| CallError::Refused(Refusal::Unavailable).into());
 
             match request {
                 Request::Write(_) | Request::Change(_) => Err(CallError::Timeout { timeout, last }),
@@ -306,13 +309,19 @@ impl Shared {
         self.session.lock().expect("no holder of this lock panics")
     }
 
-    async fn attempt(&self, request: &Request) -> Result<Replied, Failure> {
+    async fn attempt(&self, request: &Request, began_at: Instant) -> Result<Replied, Failure> {
         let Response { position, result } = match &self.route {
-            Route::Remote(endpoints) => endpoints.call(request).await?,
+            // A smaller future makes many concurrent local calls cheaper.
+            Route::Remote(endpoints) => Box::pin(endpoints.call(request)).await?,
             Route::Local(inputs) => {
                 let (responder, response) = oneshot::channel();
-                let input = Input::Request(request.clone(), Responder::Local(responder));
-                let _ = inputs.send(input).await;
+
+                match inputs.reserve().await {
+                    Ok(room) => {
+                        room.send(Input::Request(request.clone(), Responder::Local(responder)))
+                    }
+                    Err(_) => drop(responder),
+                }
 
                 let stopped =
                     Failure { error: CallError::Stopped, is_final: true, may_have_arrived: true };
@@ -328,7 +337,7 @@ impl Shared {
         if is_confirmed && is_ordered {
             let mut session = self.session();
             session.writes.observe(position);
-            session.confirmed_at = Some(Instant::now());
+            session.confirmed_at = session.confirmed_at.max(Some(began_at));
         }
         Ok((position, result?))
     }

@@ -8,7 +8,7 @@ use crate::budget::Charge;
 pub(crate) enum Input {
     Request(Request, Responder),
     /// The permit counts the bytes of a large message until it is handled.
-    Message(Peer, PeerMessage, Option<OwnedSemaphorePermit>),
+    Message(Box<(Peer, PeerMessage)>, Option<OwnedSemaphorePermit>),
     /// A member of another group, at this address, has taken this member for one of its own.
     OtherGroup(String),
 }

@@ -1,12 +1,12 @@
 //! The state of a member that has never restarted. Each step also runs on a copy that has just been
 //! restored from a snapshot, and must do the same there.
 
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use norn_harness::failure::{CheckResult, Failure};
 use norn_replica::Bytes;
-use norn_replica::member::{Format, State};
+use norn_replica::member::{Format, Out, Pieces, State};
 
 use super::{Release, Releases};
 use crate::subject::{DETERMINISTIC, Kind, NONDETERMINISM_HINT, Subject};
@@ -22,9 +22,10 @@ pub(super) struct Reference<'a> {
     /// The snapshot of the state, and the copy for the next step.
     snapshot: Vec<u8>,
     restored: Box<dyn State>,
-    /// The first state as a snapshot, and all steps since.
+    /// The first state as a snapshot, and all steps since. Each has its resulting state for as
+    /// long as the model keeps that, because a later step may hide a difference.
     first: (Release, Vec<u8>),
-    steps: Vec<(Duration, Step)>,
+    steps: Vec<(Duration, Step, Weak<dyn State>)>,
 }
 
 enum Step {
@@ -73,7 +74,8 @@ impl<'a> Reference<'a> {
     fn restore(&self, release: Release, snapshot: &[u8]) -> Result<Box<dyn State>, String> {
         let restore = self.releases.programs[release].newest().restore;
 
-        restore(snapshot, Format::Second).map_err(|error| error.to_string())
+        restore(&mut Pieces::whole(snapshot.to_vec().into()), Format::Second)
+            .map_err(|error| error.to_string())
     }
 
     pub(super) fn copy(&self) -> Box<dyn State> {
@@ -91,8 +93,10 @@ impl<'a> Reference<'a> {
         }
 
         self.snapshot.clear();
-        let saved =
-            self.state.write_to(Some(&mut self.snapshot)).map_err(|error| error.to_string());
+        let saved = self
+            .state
+            .write_to(Some(&mut Out::whole(&mut self.snapshot)))
+            .map_err(|error| error.to_string());
 
         let restored = saved.and_then(|_| self.restore(self.release, &self.snapshot));
         let restored = restored
@@ -127,7 +131,7 @@ impl<'a> Reference<'a> {
         self.shared = self.save(|| format!("After {} at {now:?}", shown()))?.into();
 
         let step = Step::Command { command: command.to_vec().into(), output: output.clone() };
-        self.steps.push((now, step));
+        self.steps.push((now, step, Rc::downgrade(&self.shared)));
         Ok(output)
     }
 
@@ -148,7 +152,7 @@ impl<'a> Reference<'a> {
         }
 
         self.shared = self.save(|| format!("After `wake` at {now:?}"))?.into();
-        self.steps.push((now, Step::Wake));
+        self.steps.push((now, Step::Wake, Rc::downgrade(&self.shared)));
         Ok(())
     }
 
@@ -174,7 +178,7 @@ impl<'a> Reference<'a> {
         self.check_copy("the upgrade")?;
 
         self.shared = self.save(|| format!("After the upgrade at {now:?}"))?.into();
-        self.steps.push((now, Step::Upgrade(to)));
+        self.steps.push((now, Step::Upgrade(to), Rc::downgrade(&self.shared)));
         Ok(())
     }
 
@@ -185,7 +189,7 @@ impl<'a> Reference<'a> {
         let mut release = self.first.0;
         let mut state = self.restore(release, &self.first.1).expect("it has been restored before");
 
-        for (now, step) in &self.steps {
+        for (now, step, result) in &self.steps {
             match step {
                 Step::Wake => _ = state.wake_if_due(*now),
                 Step::Upgrade(to) => {
@@ -205,13 +209,15 @@ impl<'a> Reference<'a> {
                     }
                 }
             }
-        }
 
-        match self.subject().compare(&*state, &*self.state) {
-            Some(text) => {
-                Err(failure(format!("In a later replay, the commands give another state: {text}")))
+            let compare =
+                |result: Rc<_>| self.releases.subjects[release].compare(&*state, &*result);
+            if let Some(text) = result.upgrade().and_then(compare) {
+                return Err(failure(format!(
+                    "In a later replay, the commands give another state: {text}"
+                )));
             }
-            None => Ok(()),
         }
+        Ok(())
     }
 }

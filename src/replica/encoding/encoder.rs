@@ -26,9 +26,39 @@ enum Kind {
     Map = 10,
 }
 
-pub(super) struct Encoder<'a> {
+/// Takes the bytes of a state out of the buffer, so that only a piece of them is in memory.
+pub(crate) trait Sink {
+    fn piece_bytes(&self) -> usize;
+
+    /// Empties the buffer.
+    fn take(&mut self, buffer: &mut Vec<u8>) -> Result<(), EncodeError>;
+}
+
+/// Where a value is written. Its last bytes stay in the buffer.
+pub struct Out<'a> {
+    pub(crate) buffer: &'a mut Vec<u8>,
+    sink: Option<&'a mut dyn Sink>,
+    piece_bytes: usize,
+}
+
+impl<'a> Out<'a> {
+    /// All bytes stay in the buffer.
+    pub fn whole(buffer: &'a mut Vec<u8>) -> Out<'a> {
+        Out { buffer, sink: None, piece_bytes: usize::MAX }
+    }
+
+    pub(crate) fn in_pieces(buffer: &'a mut Vec<u8>, sink: &'a mut dyn Sink) -> Out<'a> {
+        Out { buffer, piece_bytes: sink.piece_bytes(), sink: Some(sink) }
+    }
+}
+
+pub(super) struct Encoder<'e, 'a> {
     /// `None` if only the digest is wanted.
-    out: Option<&'a mut Vec<u8>>,
+    out: Option<&'e mut Out<'a>>,
+    /// The containers whose lengths are still to be filled in. Until then, the buffer stays.
+    open_lengths: usize,
+    /// False if only the bytes are wanted.
+    is_digested: bool,
     depth: usize,
     depth_max: usize,
     /// The `Some`s directly around the next item.
@@ -36,8 +66,8 @@ pub(super) struct Encoder<'a> {
 }
 
 /// A container whose items are being written.
-pub(super) struct Container<'e, 'a> {
-    encoder: &'e mut Encoder<'a>,
+pub(super) struct Container<'c, 'e, 'a> {
+    encoder: &'c mut Encoder<'e, 'a>,
     kind: Kind,
     /// The digest of the variant's name, if this is the content of one.
     variant: Option<u64>,
@@ -53,9 +83,29 @@ enum Length {
     Open(usize),
 }
 
-impl<'a> Encoder<'a> {
-    pub(super) fn new(out: Option<&'a mut Vec<u8>>, depth_max: usize) -> Encoder<'a> {
-        Encoder { out, depth: 0, depth_max, somes: 0 }
+impl<'e, 'a> Encoder<'e, 'a> {
+    pub(super) fn new(out: Option<&'e mut Out<'a>>, depth_max: usize) -> Encoder<'e, 'a> {
+        Encoder { out, open_lengths: 0, is_digested: true, depth: 0, depth_max, somes: 0 }
+    }
+
+    pub(super) fn without_digest(self) -> Encoder<'e, 'a> {
+        Encoder { is_digested: false, ..self }
+    }
+
+    fn digest_of(&self, kind: Kind, content: &[u8]) -> u64 {
+        if self.is_digested { hash(kind as u64, content) } else { 0 }
+    }
+
+    #[inline]
+    fn pass_on_full_piece(&mut self) -> Result<(), EncodeError> {
+        match &mut self.out {
+            Some(Out { buffer, sink: Some(sink), piece_bytes })
+                if buffer.len() >= *piece_bytes && self.open_lengths == 0 =>
+            {
+                sink.take(buffer)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Writes an item other than `nil`. A vector takes every write, so there is no error.
@@ -63,7 +113,7 @@ impl<'a> Encoder<'a> {
         self.somes = 0;
 
         if let Some(out) = &mut self.out {
-            let _ = write(out);
+            let _ = write(out.buffer);
         }
     }
 
@@ -96,13 +146,14 @@ impl<'a> Encoder<'a> {
         kind: Kind,
         len: Option<usize>,
         variant: Option<&str>,
-    ) -> Result<Container<'_, 'a>, EncodeError> {
+    ) -> Result<Container<'_, 'e, 'a>, EncodeError> {
         let variant = variant.map(|name| self.begin_variant(name)).transpose()?;
         self.depth += usize::from(variant.is_some());
         self.enter()?;
 
-        let offset = self.out.as_ref().map_or(0, |out| out.len() + 1);
+        let offset = self.out.as_ref().map_or(0, |out| out.buffer.len() + 1);
         let length = len.map_or(Length::Open(offset), Length::Declared);
+        self.open_lengths += usize::from(len.is_none());
 
         // The largest length has the widest header, into which any other fits later.
         let len = len.map_or(Ok(u32::MAX), to_length)?;
@@ -135,16 +186,16 @@ macro_rules! widen {
     )*};
 }
 
-impl<'e, 'a> ser::Serializer for &'e mut Encoder<'a> {
+impl<'c, 'e, 'a> ser::Serializer for &'c mut Encoder<'e, 'a> {
     type Ok = u64;
     type Error = EncodeError;
-    type SerializeSeq = Container<'e, 'a>;
-    type SerializeTuple = Container<'e, 'a>;
-    type SerializeTupleStruct = Container<'e, 'a>;
-    type SerializeTupleVariant = Container<'e, 'a>;
-    type SerializeMap = Container<'e, 'a>;
-    type SerializeStruct = Container<'e, 'a>;
-    type SerializeStructVariant = Container<'e, 'a>;
+    type SerializeSeq = Container<'c, 'e, 'a>;
+    type SerializeTuple = Container<'c, 'e, 'a>;
+    type SerializeTupleStruct = Container<'c, 'e, 'a>;
+    type SerializeTupleVariant = Container<'c, 'e, 'a>;
+    type SerializeMap = Container<'c, 'e, 'a>;
+    type SerializeStruct = Container<'c, 'e, 'a>;
+    type SerializeStructVariant = Container<'c, 'e, 'a>;
 
     widen! {
         serialize_u8(u8) => serialize_u64,
@@ -201,14 +252,14 @@ impl<'e, 'a> ser::Serializer for &'e mut Encoder<'a> {
         to_length(value.len())?;
         self.put(|out| encode::write_str(out, value));
 
-        Ok(hash(Kind::Str as u64, value.as_bytes()))
+        Ok(self.digest_of(Kind::Str, value.as_bytes()))
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Digest {
         to_length(value.len())?;
         self.put(|out| encode::write_bin(out, value));
 
-        Ok(hash(Kind::Bytes as u64, value))
+        Ok(self.digest_of(Kind::Bytes, value))
     }
 
     fn serialize_none(self) -> Digest {
@@ -254,11 +305,11 @@ impl<'e, 'a> ser::Serializer for &'e mut Encoder<'a> {
         Ok(combine(self.begin_variant(variant)?, self.nested(value)?))
     }
 
-    fn serialize_seq(self, len: Option<usize>) -> Result<Container<'e, 'a>, EncodeError> {
+    fn serialize_seq(self, len: Option<usize>) -> Result<Container<'c, 'e, 'a>, EncodeError> {
         self.open(Kind::Sequence, len, None)
     }
 
-    fn serialize_tuple(self, len: usize) -> Result<Container<'e, 'a>, EncodeError> {
+    fn serialize_tuple(self, len: usize) -> Result<Container<'c, 'e, 'a>, EncodeError> {
         self.open(Kind::Tuple, Some(len), None)
     }
 
@@ -266,7 +317,7 @@ impl<'e, 'a> ser::Serializer for &'e mut Encoder<'a> {
         self,
         _: &'static str,
         len: usize,
-    ) -> Result<Container<'e, 'a>, EncodeError> {
+    ) -> Result<Container<'c, 'e, 'a>, EncodeError> {
         self.open(Kind::Tuple, Some(len), None)
     }
 
@@ -276,11 +327,11 @@ impl<'e, 'a> ser::Serializer for &'e mut Encoder<'a> {
         _: u32,
         variant: &'static str,
         len: usize,
-    ) -> Result<Container<'e, 'a>, EncodeError> {
+    ) -> Result<Container<'c, 'e, 'a>, EncodeError> {
         self.open(Kind::Tuple, Some(len), Some(variant))
     }
 
-    fn serialize_map(self, len: Option<usize>) -> Result<Container<'e, 'a>, EncodeError> {
+    fn serialize_map(self, len: Option<usize>) -> Result<Container<'c, 'e, 'a>, EncodeError> {
         self.open(Kind::Map, len, None)
     }
 
@@ -288,7 +339,7 @@ impl<'e, 'a> ser::Serializer for &'e mut Encoder<'a> {
         self,
         _: &'static str,
         len: usize,
-    ) -> Result<Container<'e, 'a>, EncodeError> {
+    ) -> Result<Container<'c, 'e, 'a>, EncodeError> {
         self.open(Kind::Map, Some(len), None)
     }
 
@@ -298,7 +349,7 @@ impl<'e, 'a> ser::Serializer for &'e mut Encoder<'a> {
         _: u32,
         variant: &'static str,
         len: usize,
-    ) -> Result<Container<'e, 'a>, EncodeError> {
+    ) -> Result<Container<'c, 'e, 'a>, EncodeError> {
         self.open(Kind::Map, Some(len), Some(variant))
     }
 }
@@ -308,7 +359,7 @@ fn digest_of_float(value: f64) -> u64 {
     combine(Kind::Float as u64, if value.is_nan() { u64::MAX } else { value.to_bits() })
 }
 
-impl Container<'_, '_> {
+impl Container<'_, '_, '_> {
     fn add_key(&mut self, key: &(impl Serialize + ?Sized)) -> Result<(), EncodeError> {
         self.key = key.serialize(&mut *self.encoder)?;
         Ok(())
@@ -323,12 +374,13 @@ impl Container<'_, '_> {
             Kind::Tuple => combine(self.digest, digest),
             _ => self.digest.wrapping_add(combine(self.key, digest)),
         };
-        Ok(())
+        self.encoder.pass_on_full_piece()
     }
 
     fn close(self) -> Digest {
         let Container { encoder, kind, variant, length, count, digest, .. } = self;
         encoder.depth -= 1 + usize::from(variant.is_some());
+        encoder.open_lengths -= usize::from(matches!(length, Length::Open(_)));
 
         match (length, &mut encoder.out) {
             (Length::Declared(len), _) if len != count => {
@@ -337,7 +389,7 @@ impl Container<'_, '_> {
                 )));
             }
             (Length::Open(offset), Some(out)) => {
-                out[offset..][..4].copy_from_slice(&to_length(count)?.to_be_bytes());
+                out.buffer[offset..][..4].copy_from_slice(&to_length(count)?.to_be_bytes());
             }
             _ => {}
         }
@@ -349,7 +401,7 @@ impl Container<'_, '_> {
 
 macro_rules! containers {
     ($($trait:ident::$method:ident($($name:ident)?),)*) => {$(
-        impl ser::$trait for Container<'_, '_> {
+        impl ser::$trait for Container<'_, '_, '_> {
             type Ok = u64;
             type Error = EncodeError;
 
@@ -378,7 +430,7 @@ containers! {
     SerializeStructVariant::serialize_field(name),
 }
 
-impl ser::SerializeMap for Container<'_, '_> {
+impl ser::SerializeMap for Container<'_, '_, '_> {
     type Ok = u64;
     type Error = EncodeError;
 

@@ -74,6 +74,52 @@ fn digest(value: &impl Serialize) -> u64 {
     encode_state(value, None).unwrap()
 }
 
+/// The pieces of a state, as a sink gets them and as a source gives them.
+struct Store {
+    bytes: Vec<u8>,
+    piece_bytes: usize,
+    largest_piece: usize,
+}
+
+impl Sink for Store {
+    fn piece_bytes(&self) -> usize {
+        self.piece_bytes
+    }
+
+    fn take(&mut self, buffer: &mut Vec<u8>) -> Result<(), EncodeError> {
+        self.largest_piece = self.largest_piece.max(buffer.len());
+        self.bytes.append(buffer);
+        Ok(())
+    }
+}
+
+impl Source for Store {
+    fn advance(&mut self, consumed: &[u8], len: usize) -> bytes::Bytes {
+        assert!(self.bytes.drain(..consumed.len()).eq(consumed.iter().copied()));
+
+        let len = len.max(self.piece_bytes).min(self.bytes.len());
+        self.largest_piece = self.largest_piece.max(len);
+        self.bytes[..len].to_vec().into()
+    }
+}
+
+/// Also returns the size of the largest piece.
+fn copy_in_pieces<T: DeserializeOwned>(state: &impl Serialize, piece_bytes: usize) -> (T, usize) {
+    let mut store = Store { bytes: Vec::new(), piece_bytes, largest_piece: 0 };
+    let mut buffer = Vec::new();
+
+    encode_state(state, Some(&mut Out::in_pieces(&mut buffer, &mut store))).unwrap();
+    store.take(&mut buffer).unwrap();
+    assert_eq!(store.bytes, encode_value(state).unwrap());
+
+    let len = store.bytes.len();
+    let mut pieces = Pieces::new(&mut store, len);
+    let copy = decode_state(&mut pieces).unwrap();
+    assert_eq!(pieces.remaining(), 0);
+
+    (copy, store.largest_piece)
+}
+
 fn convert<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> Result<T, String> {
     decode_value(&encode_value(value).unwrap()).map_err(|error| error.to_string())
 }
@@ -87,6 +133,11 @@ proptest! {
 
         prop_assert_eq!(&decode_value::<Value>(&bytes).unwrap(), &value);
         prop_assert_eq!(written, digest(&value));
+    }
+
+    #[test]
+    fn state_comes_back_from_pieces_of_any_size(value in values(), piece_bytes in 1..50_usize) {
+        prop_assert_eq!(&copy_in_pieces::<Value>(&value, piece_bytes).0, &value);
     }
 
     #[test]
@@ -117,6 +168,45 @@ fn digest_ignores_the_order_of_hash_maps_and_nothing_else_of_them() {
     assert_ne!(digest(&vec![1, 4]), digest(&vec![2, 3]));
     assert_ne!(digest(&vec![vec![1], vec![2]]), digest(&vec![vec![1, 2], vec![]]));
     assert_ne!(digest(&HashMap::from([(1, 1), (2, 2)])), digest(&HashMap::from([(1, 2), (2, 1)])));
+}
+
+#[test]
+fn large_state_is_never_in_memory_as_a_whole() {
+    let state: BTreeMap<u32, String> = (0..1000).map(|key| (key, "value".to_owned())).collect();
+    let (copy, largest_piece) = copy_in_pieces::<BTreeMap<u32, String>>(&state, 100);
+
+    assert_eq!(copy, state);
+    assert!(largest_piece < 120, "a piece has {largest_piece} bytes");
+}
+
+#[test]
+fn type_may_borrow_a_string_while_it_is_read_from_pieces() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(untagged)]
+    enum Untagged {
+        Only(Parsed),
+    }
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Flattened {
+        #[serde(flatten)]
+        rest: BTreeMap<Parsed, Untagged>,
+    }
+
+    #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+    struct Parsed(usize);
+
+    impl<'de> Deserialize<'de> for Parsed {
+        fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Parsed, D::Error> {
+            Ok(Parsed(<&str>::deserialize(from)?.len()))
+        }
+    }
+
+    let state = ("first", BTreeMap::from([("key", "a value")]));
+    let (copy, _) = copy_in_pieces::<(Parsed, Flattened)>(&state, 2);
+
+    let rest = BTreeMap::from([(Parsed(3), Untagged::Only(Parsed(7)))]);
+    assert_eq!(copy, (Parsed(5), Flattened { rest }));
 }
 
 #[test]

@@ -9,8 +9,11 @@ use super::DecodeError;
 /// The byte of a `Some` around a `nil`.
 pub(super) const SOME: Marker = Marker::Reserved;
 
+/// The longest token: a marker and eight bytes.
+pub(super) const TOKEN_BYTES_MAX: usize = 9;
+
 #[derive(Clone, Copy)]
-pub(super) enum Token<'a> {
+pub(super) enum Token {
     Nil,
     Some,
     Bool(bool),
@@ -18,8 +21,9 @@ pub(super) enum Token<'a> {
     Signed(i64),
     F32(f32),
     F64(f64),
-    Str(&'a str),
-    Bytes(&'a [u8]),
+    /// This many bytes follow.
+    Str(usize),
+    Bytes(usize),
     /// This many values follow.
     Array(usize),
     /// This many keys follow, each with its value.
@@ -30,11 +34,7 @@ pub(super) enum Token<'a> {
 pub(super) struct Tokens<'a>(pub(super) &'a [u8]);
 
 impl<'a> Tokens<'a> {
-    pub(super) fn peek(&self) -> Option<Marker> {
-        self.0.first().copied().map(Marker::from_u8)
-    }
-
-    pub(super) fn read(&mut self) -> Result<Token<'a>, DecodeError> {
+    pub(super) fn read(&mut self) -> Result<Token, DecodeError> {
         let [marker] = self.array()?;
 
         Ok(match Marker::from_u8(marker) {
@@ -54,13 +54,13 @@ impl<'a> Tokens<'a> {
             Marker::I64 => Token::Signed(i64::from_be_bytes(self.array()?)),
             Marker::F32 => Token::F32(f32::from_be_bytes(self.array()?)),
             Marker::F64 => Token::F64(f64::from_be_bytes(self.array()?)),
-            Marker::FixStr(len) => to_str(self.take(len.into())?)?,
-            Marker::Str8 => to_str(self.counted(1)?)?,
-            Marker::Str16 => to_str(self.counted(2)?)?,
-            Marker::Str32 => to_str(self.counted(4)?)?,
-            Marker::Bin8 => Token::Bytes(self.counted(1)?),
-            Marker::Bin16 => Token::Bytes(self.counted(2)?),
-            Marker::Bin32 => Token::Bytes(self.counted(4)?),
+            Marker::FixStr(len) => Token::Str(len.into()),
+            Marker::Str8 => Token::Str(self.length(1)?),
+            Marker::Str16 => Token::Str(self.length(2)?),
+            Marker::Str32 => Token::Str(self.length(4)?),
+            Marker::Bin8 => Token::Bytes(self.length(1)?),
+            Marker::Bin16 => Token::Bytes(self.length(2)?),
+            Marker::Bin32 => Token::Bytes(self.length(4)?),
             Marker::FixArray(len) => Token::Array(len.into()),
             Marker::Array16 => Token::Array(self.length(2)?),
             Marker::Array32 => Token::Array(self.length(4)?),
@@ -71,8 +71,9 @@ impl<'a> Tokens<'a> {
         })
     }
 
-    fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
-        self.0.split_off(..len).ok_or_else(|| DecodeError("the value ends early".to_owned()))
+    #[inline]
+    pub(super) fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
+        self.0.split_off(..len).ok_or_else(ends_early)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
@@ -83,22 +84,16 @@ impl<'a> Tokens<'a> {
         Ok(self.take(width)?.iter().fold(0, |len, byte| len << 8 | usize::from(*byte)))
     }
 
-    /// The bytes that follow their length.
-    fn counted(&mut self, width: usize) -> Result<&'a [u8], DecodeError> {
-        let len = self.length(width)?;
-
-        self.take(len)
-    }
-
-    /// Reads a value that has been decoded before, so that its depth is within the limit.
+    /// Reads a value that has been decoded before, so that its depth is within the limit. Returns
+    /// it if it is a string.
     fn count_keys(
         &mut self,
         depth: usize,
         keys: &mut BTreeMap<(usize, &'a str), usize>,
-    ) -> Result<Token<'a>, DecodeError> {
-        let token = self.read()?;
-
-        match token {
+    ) -> Result<Option<&'a str>, DecodeError> {
+        match self.read()? {
+            Token::Str(len) => return to_str(self.take(len)?).map(Some),
+            Token::Bytes(len) => _ = self.take(len)?,
             Token::Some => _ = self.count_keys(depth, keys)?,
             Token::Array(len) => {
                 for _ in 0..len {
@@ -107,7 +102,7 @@ impl<'a> Tokens<'a> {
             }
             Token::Map(len) => {
                 for _ in 0..len {
-                    if let Token::Str(key) = self.count_keys(depth + 1, keys)? {
+                    if let Some(key) = self.count_keys(depth + 1, keys)? {
                         *keys.entry((depth, key)).or_default() += 1;
                     }
                     self.count_keys(depth + 1, keys)?;
@@ -115,12 +110,17 @@ impl<'a> Tokens<'a> {
             }
             _ => {}
         }
-        Ok(token)
+        Ok(None)
     }
 }
 
-fn to_str(bytes: &[u8]) -> Result<Token<'_>, DecodeError> {
-    str::from_utf8(bytes).map(Token::Str).map_err(serde::de::Error::custom)
+pub(super) fn to_str(bytes: &[u8]) -> Result<&str, DecodeError> {
+    str::from_utf8(bytes).map_err(serde::de::Error::custom)
+}
+
+#[cold]
+pub(super) fn ends_early() -> DecodeError {
+    DecodeError("the value ends early".to_owned())
 }
 
 /// Refuses a `copy` that lacks a field of the `original`.
@@ -149,7 +149,8 @@ pub(crate) fn variant_name(value: &[u8]) -> Option<&str> {
         Token::Map(1) => tokens.read().ok()?,
         other => other,
     };
-    let Token::Str(name) = name else { return None };
+    let Token::Str(len) = name else { return None };
+    let name = to_str(tokens.take(len).ok()?).ok()?;
 
     let is_identifier = name.chars().all(|letter| letter.is_alphanumeric() || letter == '_');
     (is_identifier && name.len() <= 64).then_some(name)

@@ -14,6 +14,7 @@ use crate::service::program::Format;
 /// which never has these bytes, so a program of that time refuses the later ones.
 const PREFIX: [u8; 10] = [0xff; 10];
 const FORMAT: u8 = 2;
+pub(super) const FORMAT_BYTES: usize = PREFIX.len() + 1;
 
 /// One entry of the log: the writes that a leader has taken in one turn, and what it has decided.
 #[derive(Debug, Serialize, Deserialize)]

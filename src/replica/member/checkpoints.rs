@@ -143,7 +143,10 @@ impl<T> Member<T> {
     }
 
     /// Takes the result of a job that has encoded a state.
-    pub(super) fn on_encoded(&mut self, result: Result<StateDigest, SaveError>) {
+    pub(super) fn on_encoded(
+        &mut self,
+        result: Result<StateDigest, SaveError>,
+    ) -> Result<(), Error> {
         match result {
             Ok(digest) => self.checkpoints.encoded = Some(digest),
             Err(SaveError::Replay(cause)) => {
@@ -162,7 +165,9 @@ impl<T> Member<T> {
                 }
                 self.outputs.push(Output::SnapshotFailed(cause));
             }
+            Err(SaveError::Disk(error)) => return Err(error),
         }
+        Ok(())
     }
 
     fn finish_checkpoint(&mut self) -> u64 {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Member;
+use super::drafts::Checked;
 use super::job::{FinishedJob, Job, Outcome, Task};
 use super::protocol::Reply;
 use crate::error::Error;
@@ -13,7 +14,8 @@ impl<T> Member<T> {
     pub fn take_job(&mut self, has_room: impl Fn(&T) -> bool) -> Option<Job> {
         let task = self.take_background_task().or_else(|| self.take_task_with_state(has_room))?;
 
-        Some(Job { program: self.program.clone(), task })
+        let piece_bytes = self.settings.replica.snapshot_chunk_bytes.max(1) as usize;
+        Some(Job { program: self.program.clone(), piece_bytes, task })
     }
 
     fn take_task_with_state(&mut self, has_room: impl Fn(&T) -> bool) -> Option<Task> {
@@ -25,14 +27,26 @@ impl<T> Member<T> {
         let task = if let Some(digest) = self.take_digest_task() {
             Some(digest)
         } else if self.have_queries_priority {
-            self.take_queries(has_room).or_else(|| self.replica.take_job().map(Task::Replica))
+            self.take_queries(has_room).or_else(|| self.take_replica_task())
         } else {
-            self.replica.take_job().map(Task::Replica).or_else(|| self.take_queries(has_room))
+            self.take_replica_task().or_else(|| self.take_queries(has_room))
         }?;
 
         self.have_queries_priority = matches!(task, Task::Replica(_));
         self.own_job_since = (!task.applies_commands()).then_some(self.tick);
         Some(task)
+    }
+
+    /// A job costs two switches of threads. So if nobody waits for the commands, they are applied
+    /// together, once they fill a job or a tick has passed.
+    fn take_replica_task(&mut self) -> Option<Task> {
+        let is_awaited = self.raft().is_leader() || !self.pending.is_empty();
+        let is_due = is_awaited
+            || self.raft().applied() < self.committed_at_tick
+            || self.replica.has_full_job();
+
+        let job = self.replica.take_snapshot_job();
+        job.or_else(|| is_due.then(|| self.replica.take_commands())?).map(Task::Replica)
     }
 
     fn take_queries(&mut self, has_room: impl Fn(&T) -> bool) -> Option<Task> {
@@ -54,7 +68,7 @@ impl<T> Member<T> {
                 self.replica.finish_job(finished, &mut events)?;
 
                 if let Some(result) = encoded {
-                    self.on_encoded(result);
+                    self.on_encoded(result)?;
                 }
                 self.handle_events(events, now)?;
             }
@@ -72,13 +86,13 @@ impl<T> Member<T> {
                 self.replica.return_state(state);
                 self.on_draft(draft);
             }
-            Outcome::Checked(Ok((snapshot, content, digest))) => {
-                self.replica.finish_encoding(Some((snapshot, content)));
-                self.on_encoded(Ok(digest));
+            Outcome::Checked(Ok(Checked { snapshot, file, digest })) => {
+                self.replica.finish_encoding(Some((snapshot, file)));
+                self.on_encoded(Ok(digest))?;
             }
             Outcome::Rebuilt(Err(error)) | Outcome::Checked(Err(error)) => {
                 self.replica.finish_encoding(None);
-                self.on_encoded(Err(error));
+                self.on_encoded(Err(error))?;
             }
         }
         Ok(())

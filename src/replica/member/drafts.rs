@@ -1,24 +1,50 @@
 //! How a snapshot is made without holding up the state that serves, in up to three jobs:
 //!
-//! 1. The last snapshot and the log give the state at a checkpoint, which is serialized.
+//! 1. The last snapshot and the log give the state at a checkpoint, which is written to a file.
 //! 2. If that was quick, the serving state is digested, wherever it is by then.
 //! 3. The draft is restored, and must give that digest with the entries in between.
+//!
+//! Files are read and written in pieces, so the memory has only one state beside the serving one.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use norn_raft::{Entry, EntryKind, Snapshot, codec};
-use norn_storage::DiskRead;
+use norn_storage::{DiskError, DiskOp, DiskRead, FileName, MemDisk};
 
 use super::digests::{Results, StateDigest};
 use super::replicated::Replicated;
+use crate::encoding::{EncodeError, Out, Pieces, Sink};
 use crate::error::{Difference, Error, RestoreError};
 use crate::service::program::Program;
+use crate::snapshot::file_reader;
+use crate::snapshot::file_writer::{FileWriter, UnsyncedFile};
 use crate::snapshot::job::Sources;
 use crate::snapshot_files as files;
 
 /// The serving state is digested only if it serializes within this time, because its clients wait.
 const QUICK_SAVE: Duration = Duration::from_millis(20);
+
+/// A member's files as its jobs use them, beside the batches that its turns submit.
+pub trait JobDisk: DiskRead {
+    /// Changes the draft of a snapshot, and blocks until that is done.
+    ///
+    /// # Errors
+    /// The disk has failed, or the member has stopped.
+    fn write(&self, op: &DiskOp) -> Result<(), DiskError>;
+}
+
+impl JobDisk for MemDisk {
+    fn write(&self, op: &DiskOp) -> Result<(), DiskError> {
+        self.execute_beside_batches(op)
+    }
+}
+
+/// What the jobs of a snapshot work with.
+pub(super) struct Drafter<'a> {
+    pub(super) program: &'a Program,
+    pub(super) disk: &'a dyn JobDisk,
+    pub(super) piece_bytes: usize,
+}
 
 pub(super) struct Checkpoint {
     /// It has no data yet.
@@ -32,11 +58,13 @@ pub(super) struct Checkpoint {
 pub(super) struct Draft {
     pub(super) snapshot: Snapshot,
     digest: StateDigest,
+    file_bytes: u64,
     pub(super) serving: Serving,
 }
 
 pub(super) enum Serving {
-    TooLarge,
+    /// It is too large, or the draft was made from it.
+    Skipped,
     ToBeDigested,
     /// The entries that the serving state has beyond the draft, and its digest if it has one.
     Digested(Vec<Entry>, Option<u64>),
@@ -47,6 +75,8 @@ pub(super) enum SaveError {
     Replay(String),
     /// The state would not be restored, so the log must stay.
     Unsavable(Unsavable),
+    /// The disk has not kept the draft, so the member must stop.
+    Disk(Error),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -57,39 +87,78 @@ pub(super) enum Unsavable {
     Restore(RestoreError),
 }
 
-/// A snapshot without its data, the content of its file, and its digest.
-pub(super) type Checked = (Snapshot, Bytes, StateDigest);
-
-pub(super) fn rebuild(
-    program: &Program,
-    disk: &impl DiskRead,
-    (sources, checkpoint): (Sources, Checkpoint),
-    mut elapsed: impl FnMut() -> Duration,
-) -> Result<Draft, SaveError> {
-    // This program has restored that snapshot exactly, at its start or before it has saved it.
-    let restore = |file| Replicated::restore_unchecked(program, &files::read(disk, &file)?.0.data);
-    let state = sources.snapshot.map_or_else(|| Ok(Replicated::new(program)), restore);
-
-    let state = state.and_then(|state| replay(state, sources.entries)).map_err(failed_replay)?;
-    if let Some(difference) = state.find_difference(&checkpoint.results) {
-        return Err(SaveError::Replay(difference.to_string()));
-    }
-
-    let began_at = elapsed();
-    let (data, digest) = save(&state).map_err(SaveError::Unsavable)?;
-
-    let is_quick = elapsed() < began_at + QUICK_SAVE;
-    let serving = if is_quick { Serving::ToBeDigested } else { Serving::TooLarge };
-    Ok(Draft { snapshot: Snapshot { data, ..checkpoint.snapshot }, digest, serving })
+/// A snapshot whose file is known to restore.
+pub(super) struct Checked {
+    pub(super) snapshot: Snapshot,
+    pub(super) file: UnsyncedFile,
+    pub(super) digest: StateDigest,
 }
 
-pub(super) fn check(program: &Program, draft: Draft) -> Result<Checked, SaveError> {
-    let Draft { snapshot, digest, serving } = draft;
-    let state = restore(program, &snapshot.data).map_err(SaveError::Unsavable)?;
+/// Writes each piece of a state as soon as it is full.
+struct DraftFile<'a> {
+    drafter: &'a Drafter<'a>,
+    writer: FileWriter,
+    ops: Vec<DiskOp>,
+    error: Option<DiskError>,
+}
 
-    // The state may be large, so it is dropped before the file's content is made.
-    match serving {
-        Serving::Digested(entries, expected) => {
+impl Drafter<'_> {
+    pub(super) fn rebuild(
+        &self,
+        sources: Sources,
+        checkpoint: Checkpoint,
+        mut elapsed: impl FnMut() -> Duration,
+    ) -> Result<Draft, SaveError> {
+        // This program has restored that snapshot exactly, at its start or before it has saved it.
+        let restore = |file| self.read(&file, Replicated::restore_unchecked);
+        let state = sources.snapshot.map_or_else(|| Ok(Replicated::new(self.program)), restore);
+
+        let state =
+            state.and_then(|state| replay(state, sources.entries)).map_err(failed_replay)?;
+        if let Some(difference) = state.find_difference(&checkpoint.results) {
+            return Err(SaveError::Replay(difference.to_string()));
+        }
+
+        let began_at = elapsed();
+        let draft = self.save(&state, checkpoint.snapshot)?;
+
+        let is_quick = elapsed() < began_at + QUICK_SAVE;
+        Ok(Draft {
+            serving: if is_quick { Serving::ToBeDigested } else { Serving::Skipped },
+            ..draft
+        })
+    }
+
+    pub(super) fn save(&self, state: &Replicated, snapshot: Snapshot) -> Result<Draft, SaveError> {
+        let mut ops = Vec::new();
+        let writer = FileWriter::create(&mut ops);
+        let mut file = DraftFile { drafter: self, writer, ops, error: None };
+
+        let mut buffer = Vec::new();
+        let saved = state.save(&mut Out::in_pieces(&mut buffer, &mut file));
+
+        let DraftFile { mut writer, mut ops, error, .. } = file;
+        let failed = |error: DiskError| SaveError::Disk(error.into());
+        error.map_or(Ok(()), Err).map_err(failed)?;
+        let digest = saved.map_err(|cause| SaveError::Unsavable(Unsavable::Serialize(cause)))?;
+
+        writer.append(buffer.into(), &mut ops);
+        let file_bytes = writer.finish(&snapshot, &mut ops);
+        self.execute(&mut ops).map_err(failed)?;
+
+        Ok(Draft { snapshot, digest, file_bytes, serving: Serving::Skipped })
+    }
+
+    /// A snapshot lets the log be purged, so it must first have been restored once.
+    pub(super) fn check(&self, draft: Draft) -> Result<Checked, SaveError> {
+        let Draft { snapshot, digest, file_bytes, serving } = draft;
+
+        let state = match self.read(&files::being_saved(), Replicated::restore) {
+            Err(error @ (Error::Disk(_) | Error::SnapshotFile(_))) => Err(SaveError::Disk(error)),
+            restored => restored.map_err(|error| SaveError::Unsavable(Unsavable::of(error))),
+        }?;
+
+        if let Serving::Digested(entries, expected) = serving {
             let index = entries.last().map_or(snapshot.index, |entry| entry.index);
             let state = replay(state, entries).map_err(failed_replay)?;
 
@@ -97,11 +166,45 @@ pub(super) fn check(program: &Program, draft: Draft) -> Result<Checked, SaveErro
                 return Err(SaveError::Replay(Difference::State(index).to_string()));
             }
         }
-        Serving::TooLarge | Serving::ToBeDigested => drop(state),
+        Ok(Checked { snapshot, file: UnsyncedFile { bytes: file_bytes, ops: Vec::new() }, digest })
     }
 
-    let without_data = Snapshot { data: Bytes::new(), ..snapshot.clone() };
-    Ok((without_data, files::encode(snapshot), digest))
+    fn read(
+        &self,
+        file: &FileName,
+        restore: fn(&Program, &mut Pieces) -> Result<Replicated, Error>,
+    ) -> Result<Replicated, Error> {
+        let restore = |pieces: &mut Pieces| restore(self.program, pieces);
+
+        Ok(file_reader::restore(self.disk, file, self.piece_bytes, restore)?.state)
+    }
+
+    fn execute(&self, ops: &mut Vec<DiskOp>) -> Result<(), DiskError> {
+        ops.drain(..).try_for_each(|op| self.disk.write(&op))
+    }
+}
+
+impl Sink for DraftFile<'_> {
+    fn piece_bytes(&self) -> usize {
+        self.drafter.piece_bytes
+    }
+
+    fn take(&mut self, buffer: &mut Vec<u8>) -> Result<(), EncodeError> {
+        let piece = std::mem::replace(buffer, Vec::with_capacity(2 * self.piece_bytes()));
+        self.writer.append(piece.into(), &mut self.ops);
+
+        let written = self.drafter.execute(&mut self.ops);
+        written.map_err(|error| serde::ser::Error::custom(self.error.insert(error)))
+    }
+}
+
+impl Unsavable {
+    pub(super) fn of(failed_restore: Error) -> Unsavable {
+        match failed_restore {
+            Error::Restore(cause) => Unsavable::Restore(cause),
+            other => Unsavable::Restore(other.into()),
+        }
+    }
 }
 
 fn replay(mut state: Replicated, entries: Vec<Entry>) -> Result<Replicated, Error> {
@@ -121,24 +224,5 @@ fn failed_replay(error: Error) -> SaveError {
     SaveError::Replay(match error {
         Error::Diverged(difference) => difference.to_string(),
         other => other.to_string(),
-    })
-}
-
-/// A snapshot lets the log be purged, so it must first have been restored once.
-pub(super) fn save_and_check(state: &Replicated) -> Result<(Bytes, StateDigest), Unsavable> {
-    let (data, digest) = save(state)?;
-
-    restore(&state.program, &data)?;
-    Ok((data, digest))
-}
-
-fn save(state: &Replicated) -> Result<(Bytes, StateDigest), Unsavable> {
-    state.save().map_err(Unsavable::Serialize)
-}
-
-fn restore(program: &Program, data: &[u8]) -> Result<Replicated, Unsavable> {
-    Replicated::restore(program, data).map_err(|error| match error {
-        Error::Restore(cause) => Unsavable::Restore(cause),
-        other => Unsavable::Restore(other.into()),
     })
 }

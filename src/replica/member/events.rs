@@ -9,9 +9,10 @@ use norn_raft::Index;
 use super::Member;
 use super::checkpoints::Checkpoints;
 use super::io::Output;
-use super::protocol::{PeerMessage, Refusal, Reply};
+use super::protocol::{PeerMessage, Refusal, Reply, WriteId};
 use super::replicated::{AppliedBatch, NO_VERSION, NOT_DECODED, Replicated, undecodable};
 use super::roster::Roster;
+use super::sessions::WriteResult;
 use crate::error::Error;
 use crate::event::Event;
 
@@ -54,7 +55,7 @@ impl<T> Member<T> {
         }
         if let Some(round) = confirmed_round {
             for token in self.pending.confirm(round, self.summary.changed_at) {
-                self.respond(token, Ok(Reply::Status(self.status())));
+                self.respond(token, Ok(Reply::Status(self.status().into())));
             }
         }
         Ok(())
@@ -91,8 +92,8 @@ impl<T> Member<T> {
         self.unverified.drop_before(verified_until);
         self.unverified.digests.extend(digests);
 
-        let values = results.iter().map(|(_, result)| result.clone()).collect();
-        self.outputs.push(Output::Applied { position: summary.position, batch, results: values });
+        self.respond_to_writes(&results);
+        self.outputs.push(Output::Applied { position: summary.position, batch, results });
 
         if version_before != summary.version && version_before != NO_VERSION {
             self.outputs.push(Output::Upgraded(summary.version));
@@ -100,17 +101,20 @@ impl<T> Member<T> {
         if applied.is_checkpoint {
             self.on_checkpoint(index);
         }
+        Ok(())
+    }
 
+    fn respond_to_writes(&mut self, results: &[(WriteId, WriteResult)]) {
         for (id, result) in results {
-            let Some((token, write)) = self.pending.take_write(id) else { continue };
+            let Some((token, write)) = self.pending.take_write(*id) else { continue };
 
             let result = match result {
+                Ok(value) => Ok(Reply::Value(value.to_bytes())),
                 Err(Refusal::Undecodable(_)) => Err(self.explain_refusal(&write.command)),
-                result => result,
+                Err(refusal) => Err(refusal.clone()),
             };
-            self.respond(token, result.map(Reply::Value));
+            self.respond(token, result);
         }
-        Ok(())
     }
 
     /// The log does not have a command that the leader could not decode, so it has no reason

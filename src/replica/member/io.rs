@@ -4,7 +4,8 @@ use bytes::Bytes;
 use norn_raft::{Index, NodeId};
 
 use super::job::FinishedJob;
-use super::protocol::{Peer, PeerMessage, Refusal, Request, Response};
+use super::protocol::{Peer, PeerMessage, Request, Response, WriteId};
+use super::sessions::WriteResult;
 use crate::error::{Difference, TransferError};
 
 pub enum Input<T> {
@@ -30,7 +31,7 @@ pub enum Output<T> {
     Applied {
         position: u64,
         batch: Bytes,
-        results: Vec<Result<Bytes, Refusal>>,
+        results: Vec<(WriteId, WriteResult)>,
     },
     LeaderChanged,
     MembersChanged,

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_raft::Entry;
-use norn_storage::DiskRead;
+use norn_raft::{Entry, Snapshot};
 
 use super::digests::StateDigest;
-use super::drafts::{self, Checked, Checkpoint, Draft, SaveError, Serving};
+use super::drafts::{Checked, Checkpoint, Draft, Drafter, JobDisk, SaveError, Serving};
 use super::protocol::{Read, Refusal};
 use super::replicated::{AppliedBatch, Replicated};
+use crate::encoding::Pieces;
 use crate::service::program::Program;
 use crate::snapshot::job::{self as replica_job, Sources, Work};
 
@@ -23,6 +23,7 @@ const ANSWER_BYTES: usize = 1 << 20;
 /// At most one job of a member has its state. Beside that, one may save a snapshot.
 pub struct Job {
     pub(super) program: Program,
+    pub(super) piece_bytes: usize,
     pub(super) task: Task,
 }
 
@@ -76,7 +77,7 @@ impl Job {
         match &self.task {
             Task::Queries { .. } => "query",
             Task::Replica(replica_job::Job(Work::Apply { .. })) => "apply",
-            Task::Replica(replica_job::Job(Work::DecodeReceived)) => "restore",
+            Task::Replica(replica_job::Job(Work::DecodeReceived { .. })) => "restore",
             Task::Replica(replica_job::Job(Work::Encode { .. }))
             | Task::Rebuild(..)
             | Task::Digest { .. }
@@ -90,41 +91,41 @@ impl Job {
     }
 
     /// Does the work, and blocks until it is done. `elapsed` is the time since the job has begun.
-    pub fn run(self, disk: &impl DiskRead, elapsed: impl FnMut() -> Duration) -> FinishedJob {
-        let Job { program, task } = self;
+    pub fn run(self, disk: &dyn JobDisk, elapsed: impl FnMut() -> Duration) -> FinishedJob {
+        let Job { program, piece_bytes, task } = self;
+        let drafter = Drafter { program: &program, disk, piece_bytes };
 
         FinishedJob(match task {
-            Task::Replica(job) => run_for_replica(job, &program, disk),
+            Task::Replica(job) => run_for_replica(job, &drafter),
             Task::Queries { state, queries } => answer(state, queries, elapsed),
             Task::Rebuild(sources, checkpoint) => {
-                Outcome::Rebuilt(drafts::rebuild(&program, disk, (sources, checkpoint), elapsed))
+                Outcome::Rebuilt(drafter.rebuild(sources, checkpoint, elapsed))
             }
             Task::Digest { state, mut draft, entries } => {
                 draft.serving = Serving::Digested(entries, state.service.write_to(None).ok());
                 Outcome::Digested { state, draft }
             }
-            Task::Check(draft) => Outcome::Checked(drafts::check(&program, draft)),
+            Task::Check(draft) => Outcome::Checked(drafter.check(draft)),
         })
     }
 }
 
-fn run_for_replica(
-    job: replica_job::Job<Replicated>,
-    program: &Program,
-    disk: &impl DiskRead,
-) -> Outcome {
+fn run_for_replica(job: replica_job::Job<Replicated>, drafter: &Drafter) -> Outcome {
     let mut encoded = None;
 
-    let save = |state: &Replicated| {
-        let saved = drafts::save_and_check(state).map_err(SaveError::Unsavable);
+    let save = |state: &Replicated, snapshot: &Snapshot| {
+        let draft = drafter.save(state, snapshot.clone());
 
-        let content = saved.as_ref().ok().map(|(content, _)| content.clone());
-        encoded = Some(saved.map(|(_, digest)| digest));
-        content
+        let (file, digest) = match draft.and_then(|draft| drafter.check(draft)) {
+            Ok(Checked { file, digest, .. }) => (Some(file), Ok(digest)),
+            Err(error) => (None, Err(error)),
+        };
+        encoded = Some(digest);
+        file
     };
-    let finished =
-        job.run(disk, Replicated::apply, save, |snapshot| Replicated::restore(program, snapshot));
+    let restore = |snapshot: &mut Pieces| Replicated::restore(drafter.program, snapshot);
 
+    let finished = job.run(drafter.disk, Replicated::apply, save, restore);
     Outcome::Replica { finished, encoded }
 }
 

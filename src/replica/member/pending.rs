@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::protocol::{Change, LARGE_BYTES, Read, Refusal, Write, WriteId};
+use super::sorted_queue::SortedQueue;
 
 /// Limits for all waiting requests together.
 const REQUESTS_MAX: usize = 65_536;
@@ -29,7 +30,8 @@ pub(super) enum Ordered {
 }
 
 pub(super) struct Pending<T> {
-    writes: BTreeMap<WriteId, Waiting<T, Write>>,
+    /// By client. One that has no write stays until the next tick, to use its memory again.
+    writes: BTreeMap<u64, SortedQueue<Waiting<T, Write>>>,
     /// Reads by the round that confirms them.
     reads: BTreeMap<u64, Vec<Waiting<T, Ordered>>>,
     /// Queries that the state is recent enough for.
@@ -76,6 +78,10 @@ impl<T> Pending<T> {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     pub(super) fn check_room(&self) -> Result<(), Refusal> {
         if self.count < REQUESTS_MAX && self.bytes < BYTES_MAX {
             return Ok(());
@@ -110,17 +116,17 @@ impl<T> Pending<T> {
         let (id, bytes) = (write.id, write.command.len());
         let waiting = self.admit(token, write, bytes, tick);
 
-        let earlier = self.writes.insert(id, waiting)?;
+        let earlier = self.writes.entry(id.client).or_default().insert(id.sequence, waiting)?;
         Some(self.release(earlier).0)
     }
 
     pub(super) fn take_write(&mut self, id: WriteId) -> Option<(T, Write)> {
-        let waiting = self.writes.remove(&id)?;
+        let waiting = self.writes.get_mut(&id.client)?.remove(id.sequence)?;
         Some(self.release(waiting))
     }
 
     pub(super) fn writes(&self) -> impl Iterator<Item = &Write> {
-        self.writes.values().map(|waiting| &waiting.request)
+        self.writes.values().flat_map(SortedQueue::values).map(|waiting| &waiting.request)
     }
 
     pub(super) fn add_read(&mut self, token: T, request: Ordered, tick: u64) {
@@ -297,9 +303,13 @@ impl<T> Pending<T> {
     }
 
     fn take_writes(&mut self, is_taken: impl Fn(&Waiting<T, Write>) -> bool) -> Vec<T> {
-        let writes: Vec<_> = self.writes.extract_if(.., |_, write| is_taken(write)).collect();
+        let mut writes = Vec::new();
 
-        writes.into_iter().map(|(_, write)| self.release(write).0).collect()
+        self.writes.retain(|_, of_client| {
+            of_client.take_if(&is_taken, &mut writes);
+            of_client.first().is_some()
+        });
+        writes.into_iter().map(|write| self.release(write).0).collect()
     }
 
     /// Takes reads and changes by the tick of their arrival, which the reads of a round share.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_raft::{Index, Message, MessageKind, NodeId, Term};
+use norn_raft::{Index, Message, MessageKind, NodeId, Term, codec};
 use serde::{Deserialize, Serialize};
 
 use super::digests::{Results, StateDigest};
@@ -123,7 +123,7 @@ pub struct Response {
 pub enum Reply {
     /// The encoded output of a command, or answer to a query.
     Value(Bytes),
-    Status(Status),
+    Status(Box<Status>),
     Changed(Group),
     /// A wait has ended without another answer. Its client sends it again.
     Unchanged,
@@ -268,7 +268,8 @@ impl Refusal {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PeerMessage {
-    Raft(#[serde(with = "raft_codec")] Message),
+    /// Raft's own encoding follows, which is stable and limits the nesting of messages.
+    Raft(#[serde(skip)] Message),
     /// Writes for the leader. The sender learns their results by applying them itself.
     Forward(Vec<Write>),
     Change(Change),
@@ -279,6 +280,8 @@ pub enum PeerMessage {
     Removed,
     Poll(Poll),
     Report(Box<Report>),
+    /// The sender needs to learn of commits at once.
+    HasRequests,
 }
 
 /// The leader's request for a [`Report`].
@@ -324,6 +327,30 @@ pub(super) enum Saving {
 }
 
 impl PeerMessage {
+    pub fn encoded_len(&self) -> usize {
+        let own = postcard::serialized_size(self).expect("plain data is encodable");
+
+        own + if let PeerMessage::Raft(raft) = self { codec::message_len(raft) } else { 0 }
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        postcard::to_extend(self, out).expect("plain data is encodable");
+
+        if let PeerMessage::Raft(raft) = self {
+            codec::encode_message_into(raft, out);
+        }
+    }
+
+    /// The entries share the memory of `bytes`. `None` may be a message of a later release.
+    pub fn decode(bytes: &Bytes) -> Option<PeerMessage> {
+        match postcard::take_from_bytes(bytes).ok()? {
+            (PeerMessage::Raft(_), rest) => {
+                codec::decode_message(bytes.slice_ref(rest)).ok().map(PeerMessage::Raft)
+            }
+            (other, _) => Some(other),
+        }
+    }
+
     /// Whether it may be large. Heartbeats and votes must not wait behind such a message.
     pub fn is_bulk(&self) -> bool {
         match self {
@@ -341,20 +368,5 @@ impl PeerMessage {
         let range = |of: &Message| (of.kind, of.term, of.index, of.entries.len());
 
         own.kind == MessageKind::App && !own.entries.is_empty() && range(own) == range(earlier)
-    }
-}
-
-/// Raft's own encoding is stable, and limits the nesting of messages.
-mod raft_codec {
-    use bytes::Bytes;
-    use norn_raft::{Message, codec};
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(message: &Message, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_bytes(&codec::encode_message(message))
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Message, D::Error> {
-        codec::decode_message(Bytes::deserialize(from)?).map_err(serde::de::Error::custom)
     }
 }

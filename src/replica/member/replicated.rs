@@ -8,13 +8,13 @@ use bytes::Bytes;
 use norn_raft::{ConfChange, ConfChangeKind, Entry, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::batch::{Batch, split_format, write_format};
+use super::batch::{Batch, FORMAT_BYTES, split_format, write_format};
 use super::digests::{ResultDigest, Results, StateDigest};
 use super::protocol::{RESPONSE_BYTES_MAX, Refusal, WriteId};
-use super::sessions::{Sessions, WriteResult};
-use crate::encoding::variant_name;
+use super::sessions::{Sessions, Value, WriteResult};
+use crate::encoding::{EncodeError, Out, Pieces, variant_name};
 use crate::error::{Difference, Error, RestoreError};
-use crate::service::program::{Encoded, Format, Program, State};
+use crate::service::program::{Format, Program, State};
 
 /// The version before the first batch, which decides it.
 pub(super) const NO_VERSION: u32 = 0;
@@ -118,7 +118,7 @@ impl Replicated {
         let answer = AssertUnwindSafe(|| self.service.answer(query));
 
         match catch_unwind(answer) {
-            Ok(Ok(encoded)) => to_result(encoded),
+            Ok(Ok(encoded)) => to_result(encoded).map(|bytes| bytes.into_boxed_slice().into()),
             Ok(Err(error)) => Err(undecodable(&error, self.history.version)),
             Err(_) => Err(Refusal::QueryPanicked),
         }
@@ -211,7 +211,7 @@ impl Replicated {
                     let of_output = |(_, digest): &(_, u64)| (*digest as u32).to_le_bytes();
 
                     digest = encoded.as_ref().map_or(NOT_ENCODED, of_output);
-                    to_result(encoded)
+                    to_result(encoded.map(|(bytes, _)| bytes)).map(Value::new)
                 }
                 Err(error) => {
                     digest = if write.command.is_empty() { NOT_EXECUTED } else { NOT_DECODED };
@@ -266,21 +266,19 @@ impl Replicated {
         }
     }
 
-    /// The content of a snapshot: the format, the records, the service, and its digest.
-    pub(super) fn save(&self) -> Result<(Bytes, StateDigest), RestoreError> {
-        let mut snapshot = Vec::new();
+    /// Writes the content of a snapshot: the format, the records, the service, and its digest.
+    pub(super) fn save(&self, out: &mut Out) -> Result<StateDigest, RestoreError> {
+        write_format(out.buffer);
+        postcard::to_extend(&(&self.records, &self.history), out.buffer)?;
 
-        write_format(&mut snapshot);
-        postcard::to_extend(&(&self.records, &self.history), &mut snapshot)?;
+        let digest = self.service.write_to(Some(out))?;
+        out.buffer.extend(digest.to_le_bytes());
 
-        let digest = self.service.write_to(Some(&mut snapshot))?;
-        snapshot.extend(digest.to_le_bytes());
-
-        Ok((snapshot.into(), StateDigest { position: self.records.position, digest }))
+        Ok(StateDigest { position: self.records.position, digest })
     }
 
     /// Refuses a snapshot that does not give the state which was saved.
-    pub(super) fn restore(program: &Program, snapshot: &[u8]) -> Result<Replicated, Error> {
+    pub(super) fn restore(program: &Program, snapshot: &mut Pieces) -> Result<Replicated, Error> {
         let state = Replicated::restore_unchecked(program, snapshot)?;
 
         if state.is_as_saved() { Ok(state) } else { Err(Error::Restore(InexactRestore.into())) }
@@ -292,48 +290,69 @@ impl Replicated {
 
     pub(super) fn restore_unchecked(
         program: &Program,
-        snapshot: &[u8],
+        snapshot: &mut Pieces,
     ) -> Result<Replicated, Error> {
-        let Parts { format, records, history, service, digest } =
-            Parts::of(snapshot).map_err(Error::Restore)?;
+        let (format, records, history) = read_records(snapshot).map_err(Error::Restore)?;
 
         let service = match history.version {
             NO_VERSION => (program.newest().first_state)(),
             number => {
-                (program.version(number)?.restore)(service, format).map_err(Error::Restore)?
+                (program.version(number)?.restore)(snapshot, format).map_err(Error::Restore)?
             }
         };
 
-        let origin = digest.map(|digest| StateDigest { position: records.position, digest });
+        // The rest is the digest, or without a version also a state that no command has touched.
+        let rest = snapshot.take_rest().map_err(|error| Error::Restore(error.into()))?;
+        let digest = match format {
+            Format::First => None,
+            Format::Second => {
+                Some(*rest.last_chunk().ok_or_else(|| Error::Restore(InexactRestore.into()))?)
+            }
+        };
+
+        let position = records.position;
+        let origin = digest.map(u64::from_le_bytes).map(|digest| StateDigest { position, digest });
         Ok(Replicated { origin, ..Replicated::with(program, service, records, history) })
     }
 }
 
-struct Parts<'a> {
-    format: Format,
-    records: Records,
-    history: History,
-    service: &'a [u8],
-    digest: Option<u64>,
+/// Reads what precedes the service. Its length is not stored, so this looks ever further ahead.
+fn read_records(snapshot: &mut Pieces) -> Result<(Format, Records, History), RestoreError> {
+    let remaining = snapshot.remaining();
+    let mut wanted = FORMAT_BYTES;
+
+    loop {
+        let ahead = snapshot.peek(wanted);
+        let (format, content) = split_format(ahead)?;
+
+        match parse_records(format, content) {
+            Ok((records, history, rest)) => {
+                let len = ahead.len() - rest.len();
+                snapshot.consume(len);
+
+                return Ok((format, records, history));
+            }
+            Err(error) if ahead.len() == remaining || ahead.len() < wanted => return Err(error),
+            Err(_) => wanted = 2 * ahead.len(),
+        }
+    }
 }
 
-impl Parts<'_> {
-    fn of(snapshot: &[u8]) -> Result<Parts<'_>, RestoreError> {
-        let (format, content) = split_format(snapshot)?;
-        let (records, rest) = postcard::take_from_bytes::<Records>(content)?;
+fn parse_records(
+    format: Format,
+    content: &[u8],
+) -> Result<(Records, History, &[u8]), RestoreError> {
+    let (records, rest) = postcard::take_from_bytes::<Records>(content)?;
 
-        if format == Format::First {
-            let version = if records.position == 0 { NO_VERSION } else { 1 };
-            let history = History { version, changed_at: records.position, ..History::default() };
+    if format == Format::First {
+        let version = if records.position == 0 { NO_VERSION } else { 1 };
+        let history = History { version, changed_at: records.position, ..History::default() };
 
-            return Ok(Parts { format, records, history, service: rest, digest: None });
-        }
-
-        let (history, rest) = postcard::take_from_bytes(rest)?;
-        let (service, digest) = rest.split_last_chunk().ok_or(InexactRestore)?;
-
-        Ok(Parts { format, records, history, service, digest: Some(u64::from_le_bytes(*digest)) })
+        return Ok((records, history, rest));
     }
+
+    let (history, rest) = postcard::take_from_bytes(rest)?;
+    Ok((records, history, rest))
 }
 
 pub(super) fn undecodable(error: &impl std::fmt::Display, version: u32) -> Refusal {
@@ -342,11 +361,11 @@ pub(super) fn undecodable(error: &impl std::fmt::Display, version: u32) -> Refus
     Refusal::Undecodable(format!("{cause:.500}; the group runs version {version} of the service"))
 }
 
-fn to_result(encoded: Encoded) -> WriteResult {
-    let (bytes, _) = encoded.map_err(|error| Refusal::Unencodable(error.to_string()))?;
+fn to_result(encoded: Result<Vec<u8>, EncodeError>) -> Result<Vec<u8>, Refusal> {
+    let bytes = encoded.map_err(|error| Refusal::Unencodable(error.to_string()))?;
 
     if bytes.len() > RESPONSE_BYTES_MAX {
         return Err(Refusal::ResponseTooLarge);
     }
-    Ok(bytes.into_boxed_slice().into())
+    Ok(bytes)
 }

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use norn_raft::{ConfState, EntryKind, Index, Snapshot, Term};
 use norn_storage::{Disk, DiskRead, FileName};
 
-use super::drafts::save_and_check;
+use super::drafts::Unsavable;
 use super::identity::Identity;
 use super::replicated::{History, NO_VERSION, Records, Replicated};
 use super::{Settings, check_is_empty, replica_options};
+use crate::encoding::{Out, Pieces};
 use crate::error::{Difference, Error};
 use crate::service::program::{Program, State};
 use crate::{recovery, snapshot_files as files};
@@ -42,7 +43,10 @@ impl Saved {
     /// # Errors
     /// The content is no backup, is damaged, or has a version that the program lacks.
     pub fn from_backup(program: &Program, content: Bytes) -> Result<Saved, Error> {
-        Saved::from_snapshot(program, &check_backup(content)?)
+        let Snapshot { term, index, data, .. } = check_backup(content)?;
+        let state = Replicated::restore_unchecked(program, &mut Pieces::whole(data))?;
+
+        Ok(Saved::of_snapshot(state, term, index))
     }
 
     /// Applies the whole log, because the member may not have learned of the last commits. It
@@ -52,12 +56,15 @@ impl Saved {
     /// The disk has no member, is damaged, or has a version that the program lacks.
     pub fn from_directory(program: &Program, disk: &impl DiskRead) -> Result<Saved, Error> {
         let identity = Identity::read(disk)?;
-        let (snapshot, entries) = recovery::read(disk, identity.member.id)?;
+        let restore = |snapshot: Option<&mut Pieces>| match snapshot {
+            Some(snapshot) => Replicated::restore_unchecked(program, snapshot),
+            None => Ok(Replicated::new(program)),
+        };
+        let (restored, entries) = recovery::read(disk, identity.member.id, restore)?;
 
-        let mut saved = Saved::from_snapshot(program, &snapshot)?;
+        let snapshot_index = restored.snapshot.index;
+        let mut saved = Saved::of_snapshot(restored.state, restored.snapshot.term, snapshot_index);
         let own_state = saved.state.origin;
-        let snapshot_index = snapshot.index;
-        drop(snapshot);
 
         for entry in entries {
             (saved.term, saved.index) = (entry.term, entry.index);
@@ -75,17 +82,10 @@ impl Saved {
         Ok(saved)
     }
 
-    fn from_snapshot(program: &Program, snapshot: &Snapshot) -> Result<Saved, Error> {
-        let Snapshot { term, index, ref data, .. } = *snapshot;
-
-        let state = if snapshot.is_empty() {
-            Replicated::new(program)
-        } else {
-            Replicated::restore_unchecked(program, data)?
-        };
-
+    fn of_snapshot(state: Replicated, term: Term, index: Index) -> Saved {
         let difference = (!state.is_as_saved()).then_some(Difference::State(index));
-        Ok(Saved { state, term, index, difference })
+
+        Saved { state, term, index, difference }
     }
 
     pub fn service(&self) -> &dyn State {
@@ -141,21 +141,31 @@ impl Saved {
         let history = History { version, changed_at: position, ..History::default() };
 
         let state = Replicated::with(&program, service, records, history);
-        let (data, _) =
-            save_and_check(&state).map_err(|error| Error::Unsavable(error.to_string()))?;
-        drop(state);
+        let data = encode_checked(state).map_err(|error| Error::Unsavable(error.to_string()))?;
 
         let snapshot = Snapshot {
             index: index.next(),
             term: Term((term.0 + TERM_MARGIN).max(term_min)),
             conf_state: ConfState { voters: vec![identity.member.id], ..ConfState::default() },
-            data,
+            data: Bytes::new(),
         };
 
         // Without the identity, no start takes an interrupted attempt for an empty group.
-        recovery::create_at(disk, &replica_options(identity, settings), snapshot)?;
+        recovery::create_at(disk, &replica_options(identity, settings), &snapshot, data)?;
         Ok(identity.prepare(disk)?)
     }
+}
+
+/// This happens in memory, so that a state which cannot be saved leaves the directory empty.
+fn encode_checked(state: Replicated) -> Result<Bytes, Unsavable> {
+    let mut data = Vec::new();
+    state.save(&mut Out::whole(&mut data)).map_err(Unsavable::Serialize)?;
+
+    let (data, program) = (Bytes::from(data), state.program.clone());
+    drop(state);
+
+    Replicated::restore(&program, &mut Pieces::whole(data.clone())).map_err(Unsavable::of)?;
+    Ok(data)
 }
 
 /// Verifies the checksum of a backup.

@@ -7,16 +7,66 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::protocol::{Refusal, Write, WriteId};
+use super::sorted_queue::SortedQueue;
 
 /// The bytes of results that are kept.
 const RESULT_BYTES_MAX: usize = 128 << 20;
 /// About what a result takes in memory beside its value.
 const RESULT_OVERHEAD_BYTES: usize = 64;
+/// An output of up to this size is kept without an allocation.
+const INLINE_BYTES_MAX: usize = 22;
 
-pub(super) type WriteResult = Result<Bytes, Refusal>;
+pub type WriteResult = Result<Value, Refusal>;
+
+/// The encoded output of a command. Every member keeps it, and at most one sends it.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(from = "Bytes")]
+pub enum Value {
+    Inline(u8, [u8; INLINE_BYTES_MAX]),
+    Shared(Bytes),
+}
+
+impl Value {
+    pub(super) fn new(bytes: Vec<u8>) -> Value {
+        Value::inline(&bytes).unwrap_or_else(|| Value::Shared(bytes.into_boxed_slice().into()))
+    }
+
+    fn inline(bytes: &[u8]) -> Option<Value> {
+        let mut inline = [0; INLINE_BYTES_MAX];
+        inline.get_mut(..bytes.len())?.copy_from_slice(bytes);
+
+        Some(Value::Inline(bytes.len() as u8, inline))
+    }
+
+    fn as_slice(&self) -> &[u8] {
+        match self {
+            Value::Inline(len, bytes) => &bytes[..usize::from(*len)],
+            Value::Shared(bytes) => bytes,
+        }
+    }
+
+    pub(super) fn to_bytes(&self) -> Bytes {
+        match self {
+            Value::Inline(..) => Bytes::copy_from_slice(self.as_slice()),
+            Value::Shared(bytes) => bytes.clone(),
+        }
+    }
+}
+
+impl From<Bytes> for Value {
+    fn from(bytes: Bytes) -> Value {
+        Value::inline(&bytes).unwrap_or(Value::Shared(bytes))
+    }
+}
+
+impl Serialize for Value {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(self.as_slice())
+    }
+}
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Sessions {
@@ -32,7 +82,7 @@ struct Session {
     forgotten_until: u64,
     last_position: u64,
     first_pending: u64,
-    results: BTreeMap<u64, WriteResult>,
+    results: SortedQueue<WriteResult>,
 }
 
 impl Sessions {
@@ -47,18 +97,18 @@ impl Sessions {
             forgotten_until: self.forgotten_until,
             last_position: 0,
             first_pending: 0,
-            results: BTreeMap::new(),
+            results: SortedQueue::default(),
         });
         session.last_position = position;
 
         session.first_pending = session.first_pending.max(write.first_pending);
-        while let Some(oldest) = session.results.first_entry()
-            && *oldest.key() < session.first_pending
+        while let Some(oldest) = session.results.first()
+            && oldest < session.first_pending
         {
-            self.result_bytes -= size_of_result(&oldest.remove());
+            self.result_bytes -= session.results.remove(oldest).as_ref().map_or(0, size_of_result);
         }
 
-        if let Some(result) = session.results.get(&write.id.sequence) {
+        if let Some(result) = session.results.get(write.id.sequence) {
             return result.clone();
         }
         if write.id.sequence < session.first_pending || write.sent_after < session.forgotten_until {
@@ -76,7 +126,7 @@ impl Sessions {
         let idle = self.by_client.iter().filter(move |(_, own)| own.last_position <= position);
 
         idle.filter_map(|(&client, session)| {
-            Some(WriteId { client, sequence: *session.results.last_key_value()?.0 })
+            Some(WriteId { client, sequence: session.results.last()? })
         })
     }
 
@@ -105,7 +155,7 @@ impl Sessions {
 }
 
 fn size_of_result(result: &WriteResult) -> usize {
-    RESULT_OVERHEAD_BYTES + result.as_ref().map_or(0, Bytes::len)
+    RESULT_OVERHEAD_BYTES + result.as_ref().map_or(0, |value| value.as_slice().len())
 }
 
 #[cfg(test)]
@@ -143,7 +193,7 @@ mod tests {
                     },
                 };
                 let is_new = write.id.sequence == position;
-                let value = Bytes::from(write.id.sequence.to_string());
+                let value = Value::new(write.id.sequence.to_string().into_bytes());
 
                 let result = sessions.execute_once(&write, position, || {
                     assert!(executed.insert(write.id), "{write:?} is executed again");

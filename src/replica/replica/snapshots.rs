@@ -14,7 +14,9 @@ use crate::error::Error;
 use crate::event::Event;
 use crate::log_writer::FileWrite;
 use crate::options::Options;
-use crate::snapshot::job::{Decoded, Job, Sources, Work};
+use crate::snapshot::file_reader::Restored;
+use crate::snapshot::file_writer::UnsyncedFile;
+use crate::snapshot::job::{Job, Sources, Work};
 use crate::snapshot::receiver::Receiver;
 use crate::snapshot::sender::{Sender, Sizes};
 use crate::snapshot_files as files;
@@ -78,14 +80,16 @@ impl<M> Replica<M> {
         self.snapshots.sizes.file_bytes
     }
 
-    pub(super) fn take_snapshot_job(&mut self) -> Option<Job<M>> {
+    pub(crate) fn take_snapshot_job(&mut self) -> Option<Job<M>> {
         if !matches!(self.snapshots.phase, Phase::Idle) {
             return None;
         }
 
         if self.snapshots.receiver.take_complete_file() {
             self.snapshots.phase = Phase::Decoding;
-            return Some(Job(Work::DecodeReceived));
+
+            let piece_bytes = self.snapshots.sizes.chunk_bytes as usize;
+            return Some(Job(Work::DecodeReceived { piece_bytes }));
         }
 
         let index = self.raft.applied();
@@ -210,18 +214,18 @@ impl<M> Replica<M> {
         entries.collect::<Option<_>>().expect("the log has all entries after its snapshot")
     }
 
-    /// Saves a snapshot with the content of its file. Without one, the last snapshot stays.
-    pub(crate) fn finish_encoding(&mut self, file: Option<(Snapshot, Bytes)>) {
+    /// Saves a snapshot by completing its file. Without one, the last snapshot stays.
+    pub(crate) fn finish_encoding(&mut self, file: Option<(Snapshot, UnsyncedFile)>) {
         assert!(matches!(self.snapshots.phase, Phase::Encoding), "a snapshot has begun");
 
-        let Some((snapshot, content)) = file else {
+        let Some((snapshot, UnsyncedFile { bytes: file_bytes, mut ops })) = file else {
             self.snapshots.sender.on_snapshot_failed();
             self.snapshots.phase = Phase::Idle;
             return;
         };
-        let file_bytes = content.len() as u64;
 
-        self.log.write_file(FileWrite::OwnSnapshot, files::save(&snapshot, content));
+        files::adopt_saved(&snapshot, &mut ops);
+        self.log.write_file(FileWrite::OwnSnapshot, ops);
         self.snapshots.phase = Phase::Saving { snapshot, file_bytes };
     }
 
@@ -236,7 +240,7 @@ impl<M> Replica<M> {
         disk.read_at(&file, offset, 4 * self.snapshots.sizes.chunk_bytes as usize)
     }
 
-    pub(super) fn on_decoded(&mut self, decoded: Result<Decoded<M>, Error>) -> Result<(), Error> {
+    pub(super) fn on_decoded(&mut self, decoded: Result<Restored<M>, Error>) -> Result<(), Error> {
         if let Err(Error::SnapshotFile(_)) = decoded {
             self.snapshots.receiver.report_corruption();
             self.finish_receiving();
@@ -247,8 +251,8 @@ impl<M> Replica<M> {
     }
 
     /// Raft ignores the snapshot if its leader is deposed, or if the log has reached it meanwhile.
-    fn offer_to_raft(&mut self, decoded: Decoded<M>) -> Result<(), Error> {
-        let Decoded { state, snapshot, file_bytes } = decoded;
+    fn offer_to_raft(&mut self, decoded: Restored<M>) -> Result<(), Error> {
+        let Restored { state, snapshot, file_bytes } = decoded;
         let first_index = self.raft.first_index();
 
         self.step_raft(self.snapshots.receiver.message_for_raft(snapshot))?;

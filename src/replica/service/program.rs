@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Service;
-use crate::encoding::{self, DecodeError, EncodeError, decode_value, encode_with_digest};
+use crate::encoding::{
+    self, DecodeError, EncodeError, Out, Pieces, decode_value, encode_with_digest,
+};
 use crate::error::{Error, RestoreError};
 
 pub(crate) type Conversion = Arc<dyn Fn(Box<dyn State>, Duration) -> Box<dyn State> + Send + Sync>;
 
-/// An encoded output or answer with its digest, unless it cannot be encoded.
+/// An encoded output with its digest, unless it cannot be encoded.
 pub type Encoded = Result<(Vec<u8>, u64), EncodeError>;
 
 /// The format of a stored command or state.
@@ -36,7 +38,7 @@ pub trait State: Any + Send {
 
     /// # Errors
     /// The query cannot be decoded.
-    fn answer(&self, query: &[u8]) -> Result<Encoded, DecodeError>;
+    fn answer(&self, query: &[u8]) -> Result<Result<Vec<u8>, EncodeError>, DecodeError>;
 
     fn wake_time(&self) -> Option<Duration>;
 
@@ -47,7 +49,7 @@ pub trait State: Any + Send {
     ///
     /// # Errors
     /// It nests too deeply, or its `Serialize` has failed.
-    fn write_to(&self, out: Option<&mut Vec<u8>>) -> Result<u64, EncodeError>;
+    fn write_to(&self, out: Option<&mut Out>) -> Result<u64, EncodeError>;
 }
 
 impl<S: Service> State for S {
@@ -65,8 +67,8 @@ impl<S: Service> State for S {
         Ok(encode_with_digest(&self.apply(command, now)))
     }
 
-    fn answer(&self, query: &[u8]) -> Result<Encoded, DecodeError> {
-        Ok(encode_with_digest(&self.query(decode_value(query)?)))
+    fn answer(&self, query: &[u8]) -> Result<Result<Vec<u8>, EncodeError>, DecodeError> {
+        Ok(encoding::encode_value(&self.query(decode_value(query)?)))
     }
 
     fn wake_time(&self) -> Option<Duration> {
@@ -82,7 +84,7 @@ impl<S: Service> State for S {
         is_due
     }
 
-    fn write_to(&self, out: Option<&mut Vec<u8>>) -> Result<u64, EncodeError> {
+    fn write_to(&self, out: Option<&mut Out>) -> Result<u64, EncodeError> {
         encoding::encode_state(self, out)
     }
 }
@@ -95,7 +97,7 @@ pub fn downcast<S: Service>(state: Box<dyn State>) -> S {
     *state.downcast().expect("a version has one type")
 }
 
-type Restore = fn(&[u8], Format) -> Result<Box<dyn State>, RestoreError>;
+type Restore = fn(&mut Pieces, Format) -> Result<Box<dyn State>, RestoreError>;
 
 pub struct Version {
     pub number: u32,
@@ -125,10 +127,13 @@ pub(crate) fn versions_of<S: Service>() -> Vec<Version> {
     versions
 }
 
-fn restore<S: Service>(bytes: &[u8], format: Format) -> Result<Box<dyn State>, RestoreError> {
+fn restore<S: Service>(
+    pieces: &mut Pieces,
+    format: Format,
+) -> Result<Box<dyn State>, RestoreError> {
     Ok(Box::<S>::new(match format {
-        Format::First => rmp_serde::from_slice(bytes)?,
-        Format::Second => encoding::decode_state(bytes)?,
+        Format::First => rmp_serde::from_slice(pieces.take_rest()?)?,
+        Format::Second => encoding::decode_state(pieces)?,
     }))
 }
 

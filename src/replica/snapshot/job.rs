@@ -1,10 +1,12 @@
 //! The work that calls the state machine. Any of it may take seconds, so a host can run it on
 //! another thread while the member goes on with heartbeats and appends.
 
-use bytes::Bytes;
 use norn_raft::{Entry, Snapshot};
 use norn_storage::{DiskRead, FileName};
 
+use super::file_reader::{self, Restored};
+use super::file_writer::UnsyncedFile;
+use crate::encoding::Pieces;
 use crate::error::Error;
 use crate::event::Event;
 use crate::snapshot_files as files;
@@ -21,7 +23,9 @@ pub(crate) enum Work<M> {
         state: M,
         snapshot: Snapshot,
     },
-    DecodeReceived,
+    DecodeReceived {
+        piece_bytes: usize,
+    },
 }
 
 /// What a state can be built from without the one that serves: a snapshot, and the entries after
@@ -39,29 +43,22 @@ pub(crate) enum Outcome<M, O> {
         state: M,
         events: Result<Vec<Event<O>>, Error>,
     },
-    /// The snapshot and the content of its file, unless the state cannot be saved.
+    /// The snapshot and its file, unless the state cannot be saved.
     Encoded {
         state: M,
-        file: Option<(Snapshot, Bytes)>,
+        file: Option<(Snapshot, UnsyncedFile)>,
     },
-    Decoded(Result<Decoded<M>, Error>),
-}
-
-pub(crate) struct Decoded<M> {
-    pub(crate) state: M,
-    /// The snapshot without its data.
-    pub(crate) snapshot: Snapshot,
-    pub(crate) file_bytes: u64,
+    Decoded(Result<Restored<M>, Error>),
 }
 
 impl<M> Job<M> {
     /// Does the work with one of the three functions, and blocks until it is done.
     pub(crate) fn run<O>(
         self,
-        disk: &impl DiskRead,
+        disk: &dyn DiskRead,
         apply: impl Fn(&mut M, &Entry) -> Result<O, Error>,
-        save: impl FnOnce(&M) -> Option<Bytes>,
-        restore: impl FnOnce(&[u8]) -> Result<M, Error>,
+        save: impl FnOnce(&M, &Snapshot) -> Option<UnsyncedFile>,
+        restore: impl FnOnce(&mut Pieces) -> Result<M, Error>,
     ) -> FinishedJob<M, O> {
         FinishedJob(match self.0 {
             Work::Apply { mut state, commands } => {
@@ -74,22 +71,15 @@ impl<M> Job<M> {
                 Outcome::Applied { state, events }
             }
             Work::Encode { state, snapshot } => {
-                let encode = |data| files::encode(Snapshot { data, ..snapshot.clone() });
-                let content = save(&state).map(encode);
+                let file = save(&state, &snapshot);
 
-                Outcome::Encoded { state, file: content.map(|content| (snapshot, content)) }
+                Outcome::Encoded { state, file: file.map(|file| (snapshot, file)) }
             }
-            Work::DecodeReceived => Outcome::Decoded(decode_received(disk, restore)),
+            Work::DecodeReceived { piece_bytes } => {
+                let file = files::being_received();
+
+                Outcome::Decoded(file_reader::restore(disk, &file, piece_bytes, restore))
+            }
         })
     }
-}
-
-fn decode_received<M>(
-    disk: &impl DiskRead,
-    restore: impl FnOnce(&[u8]) -> Result<M, Error>,
-) -> Result<Decoded<M>, Error> {
-    let (mut snapshot, file_bytes) = files::read(disk, &files::being_received())?;
-    let data = std::mem::take(&mut snapshot.data);
-
-    Ok(Decoded { state: restore(&data)?, snapshot, file_bytes })
 }

@@ -70,7 +70,9 @@ impl Endpoints {
         let first = addresses.iter().position(|own| Some(own) == failed).map_or(0, |at| at + 1);
         addresses.rotate_left(first);
 
-        let Greeted { address, connection, welcome } = self.greet(addresses, state.group).await?;
+        // The future of every call would otherwise have room for a handshake.
+        let greeted = Box::pin(self.greet(addresses, state.group)).await?;
+        let Greeted { address, connection, welcome } = greeted;
         let member = Multiplexer::start(address, connection, welcome.silence_max());
 
         state.group = Some(welcome.group);

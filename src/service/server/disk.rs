@@ -2,10 +2,11 @@
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::thread::JoinHandle;
 
 use norn_files::{DataDirPaths, LayeredDisk, LayeredReader, entries};
+use norn_replica::member::JobDisk;
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
 use tokio::sync::Notify;
 
@@ -23,7 +24,18 @@ pub(super) struct ThreadedDisk {
     threads: [JoinHandle<()>; 2],
     /// Notified after each completion.
     pub(super) progress: Arc<Notify>,
+    pub(super) for_jobs: Arc<JobFiles>,
+    _fence: Fence,
 }
+
+pub(super) struct JobFiles {
+    reader: LayeredReader,
+    /// A job may outlive its member, and must not write into the directory of the next one.
+    writable: Mutex<Option<LockedDir>>,
+}
+
+/// Ends the writes of jobs when the member's disk is dropped, however that happens.
+struct Fence(Arc<JobFiles>);
 
 /// A directory that this process has locked. Its writes block.
 pub(super) struct LockedDir {
@@ -71,12 +83,11 @@ impl ThreadedDisk {
         let (log, log_thread) = spawn("norn-wal").map_err(failed)?;
         let (bulk, bulk_thread) = spawn("norn-files").map_err(failed)?;
 
-        let threads = [log_thread, bulk_thread];
-        Ok(ThreadedDisk { files, log, bulk, completions, threads, progress })
-    }
+        let writable = Mutex::new(Some(LockedDir { files: files.another_queue(), lock }));
+        let for_jobs = Arc::new(JobFiles { reader: files.reader(), writable });
 
-    pub(super) fn reader(&self) -> LayeredReader {
-        self.files.reader()
+        let (threads, _fence) = ([log_thread, bulk_thread], Fence(for_jobs.clone()));
+        Ok(ThreadedDisk { files, log, bulk, completions, threads, progress, for_jobs, _fence })
     }
 
     /// Keeps a supervisor from starting this member again.
@@ -92,6 +103,26 @@ impl ThreadedDisk {
         for thread in self.threads {
             let _ = thread.join();
         }
+    }
+}
+
+impl JobFiles {
+    fn lock(&self) -> MutexGuard<'_, Option<LockedDir>> {
+        self.writable.lock().expect("no holder of this lock panics")
+    }
+}
+
+norn_storage::reads_through! { JobFiles, reader }
+
+impl JobDisk for JobFiles {
+    fn write(&self, op: &DiskOp) -> Result<(), DiskError> {
+        self.lock().as_mut().ok_or(DiskError::Latched)?.files.execute(op)
+    }
+}
+
+impl Drop for Fence {
+    fn drop(&mut self) {
+        self.0.lock().take();
     }
 }
 

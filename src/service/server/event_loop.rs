@@ -206,11 +206,11 @@ impl EventLoop {
 
     fn spawn(&mut self, job: Job) {
         let (kind, is_in_background) = (job.kind(), job.is_in_background());
-        let reader = self.disk.reader();
+        let files = self.disk.for_jobs.clone();
 
         let run = move || {
             let began_at = std::time::Instant::now();
-            let finished = job.run(&reader, || began_at.elapsed());
+            let finished = job.run(&*files, || began_at.elapsed());
 
             EndedJob { finished, kind, is_in_background, took: began_at.elapsed() }
         };
@@ -231,7 +231,8 @@ impl EventLoop {
                 responder.respond(response);
             }
             Output::Applied { results, .. } => {
-                let commands = results.iter().filter(|result| **result != Err(Refusal::Forgotten));
+                let commands =
+                    results.iter().filter(|(_, result)| *result != Err(Refusal::Forgotten));
                 self.telemetry.on_commands(commands.count());
             }
             Output::LeaderChanged => self.telemetry.on_leader_changed(&self.publish_status()),
@@ -298,7 +299,7 @@ impl EventLoop {
 fn to_member_input(input: Input) -> member::Input<Responder> {
     match input {
         Input::Request(request, responder) => member::Input::Request(responder, request),
-        Input::Message(from, message, _bytes) => member::Input::Message(from, message),
+        Input::Message(received, _bytes) => member::Input::Message(received.0, received.1),
         Input::OtherGroup(address) => member::Input::OtherGroup(address),
     }
 }

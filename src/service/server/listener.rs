@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use norn_replica::member::{Identity, LARGE_BYTES, Peer, Status};
+use bytes::Bytes;
+use norn_replica::member::{Identity, LARGE_BYTES, Peer, PeerMessage, Status};
 use rustix::process::{Resource, getrlimit};
 use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
@@ -201,11 +202,12 @@ impl Listener {
             }
 
             let on_progress = || _ = self.has_moved.fetch_or(is_large, Ordering::Relaxed);
-            let body = connection.reader.read(len, on_progress).await?;
+            let body = Bytes::from(connection.reader.read(len, on_progress).await?);
+            let content = body.slice_ref(frames::verify(&body)?);
 
             // A later release may send messages that this one does not know.
-            let Ok(message) = postcard::from_bytes(frames::verify(&body)?) else { continue };
-            self.pass_on(Input::Message(from.clone(), message, permit)).await?;
+            let Some(message) = PeerMessage::decode(&content) else { continue };
+            self.pass_on(Input::Message(Box::new((from.clone(), message)), permit)).await?;
         }
     }
 

@@ -148,7 +148,9 @@ impl Link {
         loop {
             self.messages.dedup_by(|message, earlier| message.repeats(earlier));
 
-            let encoded = self.messages.drain(..).map(|message| frames::encode(&message));
+            let encoded = self.messages.drain(..).map(|message| {
+                frames::encode_with(message.encoded_len(), |frame| message.encode(frame))
+            });
             let on_progress =
                 |len| _ = self.has_moved.fetch_or(len >= LARGE_BYTES, Ordering::Relaxed);
             connection.writer.send_all(encoded, on_progress).await?;

@@ -18,6 +18,7 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 /// Bytes of frames that are collected for one write to the socket.
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 const LENGTH_BYTES: usize = 4;
+const CRC_BYTES: usize = 4;
 
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
@@ -33,8 +34,17 @@ pub(super) fn split(socket: Box<dyn Socket>) -> (Reader, Writer) {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    let mut frame = vec![0; LENGTH_BYTES];
-    postcard::to_extend(value, &mut frame).expect("plain data is encodable");
+    let len = postcard::serialized_size(value).expect("plain data is encodable");
+
+    encode_with(len, |frame| postcard::to_extend(value, frame).expect("plain data is encodable"))
+}
+
+/// The frame of the `len` bytes that `append` adds.
+pub(crate) fn encode_with(len: usize, append: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut frame = Vec::with_capacity(LENGTH_BYTES + len + CRC_BYTES);
+    frame.extend([0; LENGTH_BYTES]);
+
+    append(&mut frame);
     frame.extend(crc32c::crc32c(&frame[LENGTH_BYTES..]).to_le_bytes());
 
     let len = u32::try_from(frame.len() - LENGTH_BYTES).expect("every value has a limit");

@@ -235,6 +235,12 @@ impl MemDisk {
         state.fail_op_at = Some(state.ops + nth);
     }
 
+    /// Runs one operation now, as a thread does that has a file of its own.
+    #[doc(hidden)]
+    pub fn execute_beside_batches(&self, op: &DiskOp) -> Result<(), DiskError> {
+        self.lock_if_current()?.run(op)
+    }
+
     /// Sets whether submitted batches wait for [`MemDisk::step`] or [`MemDisk::complete_next`]. By
     /// default they run when they are submitted. Turning this off runs the waiting batches.
     pub fn defer(&self, on: bool) {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use norn_raft::MessageKind;
 use norn_replica::member::{
-    Change, ClientSession, Identity, Input, Job, Member, Output, Peer, Program, Refusal, Reply,
-    Request, Settings, Stop, decode_value, encode_value,
+    Change, ClientSession, Identity, Input, Job, Member, Output, Peer, PeerMessage, Program,
+    Refusal, Reply, Request, Settings, Stop, decode_value, encode_value,
 };
 use norn_replica::{Error, NodeId};
 use norn_storage::MemDisk;
@@ -29,6 +30,9 @@ pub(crate) struct Group {
     pub(crate) stops: Vec<Stop>,
     /// Why snapshots or their replays have failed.
     pub(crate) failures: Vec<String>,
+    /// The appends that were sent without entries, and the jobs that have applied commands.
+    pub(crate) empty_appends: usize,
+    pub(crate) apply_jobs: usize,
     session: ClientSession,
     now: Duration,
 }
@@ -46,6 +50,8 @@ impl Group {
             results: Vec::new(),
             stops: Vec::new(),
             failures: Vec::new(),
+            empty_appends: 0,
+            apply_jobs: 0,
             session: ClientSession::new(1),
             now: Duration::ZERO,
         };
@@ -125,6 +131,15 @@ impl Group {
         }
     }
 
+    /// Gives a member a request. No time passes, so no heartbeat is sent.
+    pub(crate) fn request_without_time(&mut self, at: usize, request: Request) {
+        self.machines[at].inbox.push(Input::Request((), request));
+
+        while self.machines.iter().any(|machine| !machine.inbox.is_empty()) {
+            (0..self.machines.len()).for_each(|at| self.take_turn(at));
+        }
+    }
+
     fn take_turn(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         let Ok(member) = &mut machine.member else { return };
@@ -135,6 +150,8 @@ impl Group {
         };
 
         while let Some(job) = member.take_job(|()| true) {
+            self.apply_jobs += usize::from(job.kind() == "apply");
+
             if job.kind() == "query" && self.are_queries_endless {
                 machine.query = Some(job);
             } else {
@@ -147,6 +164,11 @@ impl Group {
         for output in outputs {
             match output {
                 Output::Send(to, message) => {
+                    if let PeerMessage::Raft(raft) = &message {
+                        let is_empty = raft.kind == MessageKind::App && raft.entries.is_empty();
+                        self.empty_appends += usize::from(is_empty);
+                    }
+
                     if let Some(receiver) = self.machines.get_mut(to.0 as usize - 1) {
                         receiver.inbox.push(Input::Message(peer(at), message));
                     }

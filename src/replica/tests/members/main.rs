@@ -1,5 +1,6 @@
 //! Members of a service on a network without faults, in situations that no seed makes on purpose.
 
+mod costs;
 mod differences;
 mod group;
 mod restarts;
