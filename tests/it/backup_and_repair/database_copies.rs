@@ -85,12 +85,12 @@ async fn start_removes_the_placeholder_of_an_earlier_version() {
 }
 
 #[test]
-fn etcdutl_restores_the_snapshot_that_the_manuals_command_extracts() {
+fn etcdutl_restores_the_snapshot_that_the_changelogs_command_extracts() {
     let Some(etcdutl) = etcdutl() else { return };
     let dir = tempfile::tempdir().unwrap();
     fs::copy(sample(), dir.path().join("COPY")).unwrap();
     let command = "tail -n +10 COPY > snapshot.db";
-    assert!(norn_tests::page::read("reference/file-formats.md").contains(command));
+    assert!(norn_tests::page::read("../CHANGELOG.md").contains(command));
 
     run(Command::new("sh").args(["-c", command]).current_dir(&dir), TIMEOUT).ok();
 

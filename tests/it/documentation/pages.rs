@@ -1,21 +1,20 @@
-//! The commands of the pages on first steps, production, security, migration and Kubernetes, as
-//! they are written there.
+//! The commands of the pages on first steps, a live migration and Kubernetes, as they are written
+//! there.
 
 use std::path::Path;
 use std::time::Duration;
 
 use norn_tests::Server;
-use norn_tests::command::{etcdctl, find_tool, nornbackup_path, nornctl_path, run};
+use norn_tests::command::{find_tool, nornctl_path, run};
 use norn_tests::page::{self, Page, Terminal};
 use norn_tests::poll::until;
 
-use super::expected_output::{assert_output, assert_wording, shown_after};
+use super::expected_output::{assert_output, shown_after};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const FIRST_STEPS: &str = "getting-started/first-steps.md";
-const PRODUCTION: &str = "deploying/production.md";
-const SECURITY: &str = "deploying/security.md";
+const MIGRATING: &str = "deploying/migrating-from-etcd.md";
 
 fn fails(page: &Page, commands: &str) -> bool {
     !run(&mut page.command(commands), TIMEOUT).status.success()
@@ -83,174 +82,26 @@ fn url_flags(scheme: &str, n: usize) -> String {
     )
 }
 
-/// Starts the host `nN` as its unit would, with its own certificates, data directory and ports.
-fn start_host(page: &Page, n: usize, config: &str) -> Terminal {
-    let config = (config.replace("/etc/norn/tls", &format!("tls/n{n}")))
-        .replace("/var/lib/norn/data", &format!("data{n}"))
-        .replace("0.0.0.0:2379", &format!("n{n}:2379"))
-        .replace("127.0.0.1:2381", &format!("n{n}:2381"));
-    page.spawn(&format!(
-        "cat > n{n}.yml <<'END'\nname: n{n}\n{config}END\nexec nornd --config-file n{n}.yml"
-    ))
-}
-
-/// Runs the next block, which calls the shell functions of the path to production.
-fn issue_certificates(page: &mut Page, start: &str) {
-    let block = page.take(start);
-    page.sh(&format!("source ./functions\n{block}"));
-}
-
-fn connect(page: &mut Page) {
-    let probe = page.take("curl").replace("127.0.0.1:2381", "n1:2381");
-    assert_output(PRODUCTION, "curl", &page.sh(&probe));
-
-    let first_write = page.take("nornctl endpoint health");
-    assert_wording(PRODUCTION, &first_write, &page.sh(&format!("exec 2>&1\n{first_write}")));
-    assert!(fails(page, "ETCDCTL_USER= nornctl get greeting"));
-}
-
-fn back_up(page: &mut Page) {
-    page.run("install -d");
-    let follower = page.spawn("source /etc/norn/nornbackup.env\nnornbackup follow $TARGET $FLAGS");
-    follower.wait_for("saved a snapshot");
-    assert_wording(PRODUCTION, "nornbackup status", &page.run("nornbackup status"));
-
-    page.run("cp /usr/share/doc/norn");
-    let verify = page.sh("sed -n 's|^ExecStart=/usr/bin/||p' etc/nornbackup-verify.service");
-    page.sh(&format!("source /etc/norn/nornbackup.env\n{verify}"));
-}
-
-fn diagnose(page: &mut Page) {
-    let command = page.take("nornctl diagnose");
-    let report = run(&mut page.command(&command), TIMEOUT);
-
-    // A busy machine may cause warnings, which have the status 6.
-    if report.status.code() != Some(6) {
-        assert_wording(PRODUCTION, &command, &report.ok());
-    }
-}
-
 #[test]
-fn production_and_security() {
-    if !["curl", "openssl"].into_iter().all(norn_tests::skip::require_program) {
-        return;
-    }
-    let mut page = Page::open(PRODUCTION);
-    page.install("nornbackup", nornbackup_path());
-    for n in 1..=3 {
-        for port in [2379, 2380, 2381] {
-            page.replace_address(&format!("n{n}:{port}"));
-        }
-    }
-    page.replace_address("0.0.0.0:2391");
-    page.replace("/etc/norn", "etc");
-    page.replace("/etc/systemd/system", "etc");
-    page.replace("/backup/norn", "backup");
-    page.replace("/usr/share/doc/norn", concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-    // .ci/hosts runs the package with its user and its units.
-    page.replace("-o norn ", "");
-    page.replace("systemctl ", "true ");
-    page.take("apt install");
-
-    let functions = page.take("request()");
-    std::fs::write(page.dir().join("functions"), functions).expect("a file");
-    issue_certificates(&mut page, "hosts=");
-    run_and_compare(&mut page, PRODUCTION, "ls ");
-
-    page.run("install -D");
-    let config = std::fs::read_to_string(page.dir().join("etc/nornd.yml")).expect("the copy");
-    assert_eq!(page::blocks(&page::read(PRODUCTION), "yaml")[0], config);
-    page.run("systemctl enable");
-    let hosts = [1, 2, 3].map(|n| start_host(&page, n, &config));
-    run_and_compare(&mut page, PRODUCTION, "export ETCDCTL_ENDPOINTS");
-    let hosts = hosts.map(Terminal::ready);
-
-    connect(&mut page);
-    back_up(&mut page);
-    diagnose(&mut page);
-
-    page.continue_with(SECURITY);
-    assert!(page.run("nornctl user add alice").ends_with("OK\n"));
-    assert!(fails(&page, "ETCDCTL_USER=alice:wonder nornctl put other x"));
-    page.run("openssl genpkey");
-
-    // A client's certificate must already work before the members require it.
-    issue_certificates(&mut page, "for client");
-    page.run("export ETCDCTL_CERT");
-    page.sh("nornctl get greeting");
-
-    let section = "client-transport-security:\n";
-    let mutual_tls = &page::blocks(&page::read(SECURITY), "yaml")[0];
-    let config = config.replace(section, &format!("{section}{mutual_tls}"))
-        + "auth-token: jwt,sign-method=EdDSA,priv-key=token.key\n";
-    hosts.into_iter().for_each(Terminal::stop);
-    let _hosts = [1, 2, 3].map(|n| start_host(&page, n, &config)).map(Terminal::ready);
-
-    page.sh("nornctl get greeting");
-    assert!(fails(&page, "ETCDCTL_CERT= ETCDCTL_KEY= nornctl --command-timeout 1s get greeting"));
-    run_and_compare(&mut page, SECURITY, "ETCDCTL_USER= ");
-
-    issue_certificates(&mut page, "issue tls/ca tls/gateway");
-    page.sh("ETCDCTL_CERT=tls/gateway.pem ETCDCTL_KEY=tls/gateway.key nornctl put k v");
-    page.finish();
-
-    let curl = |ca: &str, name: &str| {
-        let files = format!("--cacert tls/{ca}.pem --cert tls/{name}.pem --key tls/{name}.key");
-        format!("curl --fail --noproxy '*' {files}")
-    };
-    let log_in =
-        r#"https://n1:2379/v3/auth/authenticate -d '{"name":"alice","password":"wonder"}'"#;
-    page.sh(&format!("{} {log_in}", curl("ca", "gateway")));
-    assert!(fails(&page, &format!("{} {log_in}", curl("ca", "alice"))));
-    let get_members = |name: &str| format!("{} https://n1:2380/members", curl("peer-ca", name));
-    assert!(page.sh(&get_members("n2/peer")).contains("\"n3\""));
-    for client in ["alice", "gateway", "n2/server"] {
-        assert!(fails(&page, &get_members(client)), "the peer port accepts {client}");
-    }
-}
-
-#[test]
-fn migrating_from_etcd() {
-    let (Some(etcd), Some(etcdctl)) = (find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5"), etcdctl())
-    else {
-        return;
-    };
-    let mut page = Page::open("deploying/migrating-from-etcd.md");
+fn live_migration_from_etcd() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5") else { return };
+    let mut page = Page::open(MIGRATING);
     page.install("etcd", &etcd);
-    page.install("etcdctl", &etcdctl);
-    page.replace("/var/lib/etcd", "etcd-data");
     let machines = replace_machines(&mut page);
-    page.replace("n1:2379", &machines[0].0);
     page.replace_address("10.0.0.11:2379");
     let new_peer = page.replace_address("10.0.0.11:2380");
-    page.replace("m1:2380", &new_peer);
+    page.replace("https://m1:2380", &format!("http://{new_peer}"));
     page.replace("n4:2380", &machines[1].1);
     let n1 = format!("{} --initial-cluster n1=http://10.0.0.1:2380", url_flags("http", 1));
     let get = |page: &mut Page, n: usize| {
         page.sh(&format!("ETCDCTL_ENDPOINTS=10.0.0.{n}:2379 nornctl get k --print-value-only"))
     };
 
-    let start_etcd = format!("exec etcd --name n1 --data-dir /var/lib/etcd {n1}");
-    let server = page.spawn(&start_etcd).ready();
-    page.sh("etcdctl --endpoints 10.0.0.1:2379 put k from-etcd");
-    page.run("etcdctl --endpoints");
-    server.stop();
-    let in_place = page.take("nornd --name n1").replace("...", &n1);
-    // It needs a host with systemd, and starts the same command.
-    page.take("install -D -m 644 /usr/share/doc/norn");
-    let server = page.spawn(&format!("exec {in_place}")).ready();
-    assert_eq!(get(&mut page, 1), "from-etcd\n");
-    page.sh("nornctl --endpoints 10.0.0.1:2379 put k from-norn");
-    server.stop();
+    let _server = page.spawn(&format!("exec etcd --name n1 {n1}")).ready();
+    page.sh("export ETCDCTL_ENDPOINTS=10.0.0.1:2379");
+    page.sh("nornctl put k from-etcd");
 
-    // The rollback comes before the live migration, which ends the member n1.
-    let live = page.take("nornctl --endpoints");
-    page.run("nornutl export");
-    // It needs containers, so `.ci/hosts/drop-in` runs it.
-    page.take("docker compose stop");
-    let _server = page.spawn(&start_etcd).ready();
-    assert_eq!(get(&mut page, 1), "from-norn\n");
-
+    let live = page::block(MIGRATING, "nornctl migrate");
     let migration = page.spawn(&format!("echo yes | {live}"));
     migration.wait_for("--initial-cluster-state");
     let cluster = "--initial-cluster-state existing --initial-cluster";
@@ -260,7 +111,7 @@ fn migrating_from_etcd() {
     );
     let _m1 = page.spawn(&m1).ready();
     migration.join();
-    assert_eq!(get(&mut page, 11), "from-norn\n");
+    assert_eq!(get(&mut page, 11), "from-etcd\n");
 
     // The migrated cluster still has etcd's procedure for adding a member.
     let by_hand = |start: &str| page::block("reference/manual-membership.md", start);
@@ -276,8 +127,7 @@ fn migrating_from_etcd() {
     // As in etcd, the response does not wait for the learner to apply its promotion.
     let read = "ETCDCTL_ENDPOINTS=10.0.0.2:2379 nornctl get k";
     until("n4 to serve reads", TIMEOUT, || (!fails(&page, read)).then_some(()));
-    assert_eq!(get(&mut page, 2), "from-norn\n");
-    page.finish();
+    assert_eq!(get(&mut page, 2), "from-etcd\n");
 }
 
 /// The command of the static pod that this kubeadm writes for the page's configuration.
@@ -341,14 +191,15 @@ fn kubernetes(installed: &str) {
     server.stop();
 
     // kubeadm 1.33 writes the flags of etcd 3.5, so its manifest also runs on that.
-    let export = page::block("deploying/migrating-from-etcd.md", "nornutl export");
+    let export = page::block(MIGRATING, "systemctl disable --now $unit");
+    let export = format!("data=/var/lib/etcd\n{}", export.replace("systemctl", "true"));
     if pod.contains("--experimental-initial-corrupt-check") {
-        page.sh(&export.replacen("export", "export --target-version 3.5", 1));
+        page.sh(&format!("version=3.5\n{export}"));
         let server = page.spawn(&pod.replacen("etcd", "etcd-3.5", 1)).ready();
         assert_eq!(page.sh(&format!("{ctl} get /registry/k")), "/registry/k\nv\n");
         server.stop();
     } else {
-        page.sh(&export);
+        page.sh(&format!("version=3.7\n{export}"));
     }
 
     // .ci/control-plane runs kube-apiserver with these flags, on three members.

@@ -230,9 +230,11 @@ fn recovery_is_undone_as_the_manual_says() {
     site.hosts[0].start();
     site.run_until_accepted("nornctl put mistake value");
 
-    let start = format!("nornutl recover {DATA} {DATA}/member.before-recovery-1");
-    let block = norn_tests::page::block("operating/lost-quorum.md", &start);
-    site.recover(0, block.trim_start_matches("nornutl recover"));
+    let block = norn_tests::page::block("operating/lost-quorum.md", "old=");
+    let data_dir = site.hosts[0].data_dir().display().to_string();
+    let block = block.replace(DATA, &data_dir).replace("/backup/norn", "");
+    site.hosts[0].stop();
+    site.shell.sh(&format!("{{ {block}}} <<< yes"));
     site.hosts[0].start();
 
     let keys = site.run_until_accepted("nornctl get '' --prefix --keys-only");

@@ -250,7 +250,8 @@ pub(crate) fn second_cluster(site: &mut Site) {
 
     let command =
         page::block("operating/lost-quorum.md", "nornutl recover /var/lib/norn/data other");
-    let arguments = command.replace("nornutl recover ", "");
+    let arguments = command.replace("nornutl recover ", "--use /var/lib/norn/data ");
+    let arguments = arguments.replace("/backup/norn", "");
     let output = site.recover(0, &arguments.replace("other-side", other_side.to_str().unwrap()));
     assert!(output.contains("GIVEN UP: 1 write") && output.contains("only/there"), "{output}");
 

@@ -39,8 +39,7 @@ const STEPS: &[(&str, Step, &[Mode])] = &[
     ("A disk is stalled", disk_is_stalled, &[Mode::Join]),
     ("Check for corruption", file_is_corrupt, &[Mode::New]),
     ("Data inconsistency", hashes_are_compared, &[Mode::New]),
-    ("Two clusters have met", two_clusters_meet, &[Mode::Auto]),
-    ("A majority was rolled back", majority_is_rolled_back, &[Mode::New]),
+    ("Two clusters have met", data_has_two_sides, &[Mode::Auto, Mode::New]),
     ("A clock is wrong", clocks_are_compared, &[Mode::Auto]),
     ("The root password is lost", root_password_is_reset, &[Mode::Join]),
     ("A certificate expires", certificate_is_rotated, &[Mode::Join]),
@@ -114,7 +113,7 @@ fn with_new() {
 }
 
 fn follow_runbooks_of(mode: Mode) {
-    if !has_strace() || !["curl", "jq"].into_iter().all(require_program) {
+    if !has_strace() || !require_program("curl") {
         return;
     }
 
@@ -205,7 +204,7 @@ fn member_was_replaced(site: &mut Site, runbook: &Runbook) {
     let steps = steps.replace("/var/lib/norn", site.hosts[0].server.dir().to_str().unwrap());
 
     // A directory from an earlier replacement must not get in the way.
-    fs::create_dir_all(site.hosts[0].server.dir().join("data.old/member")).unwrap();
+    fs::create_dir_all(site.hosts[0].data_dir().join("member.old-1/wal")).unwrap();
     site.hosts[0].stop();
     site.shell.sh(&steps.replace("systemctl", "true"));
 
@@ -348,6 +347,14 @@ fn hashes_are_compared(site: &mut Site, runbook: &Runbook) {
     }
 }
 
+/// The runbook has two causes, and each of its two modes meets one of them.
+fn data_has_two_sides(site: &mut Site, runbook: &Runbook) {
+    match site.mode {
+        Mode::New => majority_is_rolled_back(site, runbook),
+        Mode::Auto | Mode::Join => two_clusters_meet(site, runbook),
+    }
+}
+
 fn two_clusters_meet(site: &mut Site, runbook: &Runbook) {
     runbook.command("curl 127.0.0.1:2381/norn/advice");
     remedies::second_cluster(site);
@@ -468,9 +475,9 @@ fn backup_stops(site: &mut Site, runbook: &Runbook) {
 fn key_is_deleted(site: &mut Site, runbook: &Runbook) {
     site.shell.sh("nornctl put /app/config blue && nornctl del --prefix /app/");
 
-    let search = runbook.block();
+    let search = runbook.block().replace("/var/log/norn/audit.log", "audit-n1.log");
     let lines = until("the audit record", || {
-        Some(site.run(&search).stdout).filter(|lines| !lines.is_empty())
+        Some(site.run(&search).stdout).filter(|lines| lines.contains("/app/"))
     });
     assert!(lines.contains("\"user\":\"root\""), "{lines}");
 }

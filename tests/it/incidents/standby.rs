@@ -145,8 +145,8 @@ fn rehearse(site: &mut Site, block: &str) -> Terminal {
 /// Turns the first host's old directory into a cluster, and returns the keys and values that were
 /// written after `revision`.
 fn read_old_directory(site: &mut Site, revision: u64) -> String {
-    let recover = page::block(PAGE, "nornutl recover /var/lib/norn/data.old");
-    let recover = localize(site, 0, &recover).replace("2027-01-01-140500", "*");
+    let recover = page::block(PAGE, "nornutl recover /var/lib/norn/data/member.old");
+    let recover = localize(site, 0, &recover).replace("1798812300", "*");
     let _member = rehearse(site, &recover);
 
     let get = page::block(PAGE, "ETCDCTL_ENDPOINTS=unix:");

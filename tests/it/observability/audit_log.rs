@@ -342,7 +342,7 @@ async fn runbook_finds_deletes_of_binary_ranges() {
         expected.extend(is_match.then_some(revision));
     }
     server.terminate();
-    let page = norn_tests::page::read("operating/runbooks.md");
+    let page = norn_tests::page::read("reference/audit-log.md");
     let script = page.split("```").find(|block| block.contains("audit*.log")).unwrap();
     let mut shell = Command::new("sh");
     shell.args(["-c", script.trim_start_matches("sh")]).current_dir(audit.dir.path());
