@@ -52,6 +52,18 @@ fn jobs(state: &v1::Scheduler) -> Vec<u64> {
     ids
 }
 
+/// The README shows this test, and the next one adds queries, invariants and seeds.
+#[test]
+fn upgrade_keeps_every_job() {
+    Simulation::new(new_command)
+        .upgrade_from(Simulation::new(old_command))
+        .upgrade_invariant("The upgrade keeps every job.", |old: &v1::Scheduler, new| {
+            jobs(old) == jobs(&new.jobs)
+        })
+        .seeds(0..20)
+        .run();
+}
+
 #[test]
 fn scheduler_survives_faults_and_its_upgrade() {
     let old = Simulation::new(old_command).queries(query);
