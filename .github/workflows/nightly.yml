@@ -60,7 +60,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
-      - run: .ci/runner/as-root .ci/run processes-full tiers-full faults-full flight helm-full
+      - run: .ci/runner/as-root .ci/run processes-full tiers-full faults-full flight helm-full playground-full
 
   fuzz:
     runs-on: ubuntu-24.04

@@ -43,7 +43,10 @@ function* links(count) {
 
 function positionOf(index, count) {
   const angle = 2 * Math.PI * index / count;
-  return [RING.center + RING.radius * Math.sin(angle), RING.center - RING.radius * Math.cos(angle)];
+  const offsets = [Math.sin(angle), -Math.cos(angle)];
+
+  // Browsers differ in the last digit of a sine.
+  return offsets.map((offset) => Math.round(RING.center + RING.radius * offset));
 }
 
 // Creates the elements of a cluster, which drawCluster then updates.
@@ -168,12 +171,16 @@ function drawStatus(view) {
   if (invariant) setStatus("checks", "bad", `Invariant violated: ${invariant}`);
   else setStatus("checks", "good", "All invariants hold.");
   setText("violation", detail ?? "");
-  byId("violation").hidden = !invariant;
 
-  const { succeeded, are_failing: areFailing } = view.writes;
+  // On a narrow screen, the button that has caused the violation is far below it.
+  const isNew = invariant && byId("violation").hidden;
+  byId("violation").hidden = !invariant;
+  if (isNew) byId("checks").scrollIntoView({ block: "center" });
+
+  const { has_succeeded_since_action: hasSucceeded, are_failing: areFailing } = view.writes;
   if (invariant) setStatus("writes", "waiting", "The simulation has stopped.");
   else if (areFailing) setStatus("writes", "bad", "Writes are failing.");
-  else if (succeeded === 0) setStatus("writes", "waiting", "Waiting for the first write.");
+  else if (!hasSucceeded) setStatus("writes", "waiting", "Waiting for the next write.");
   else setStatus("writes", "good", "Writes succeed.");
 }
 

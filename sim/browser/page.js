@@ -124,10 +124,10 @@ function draw() {
     drawStatus(view);
   }
 
-  let notice = current.notice;
-  if (!hasActions) notice ||= `A run has at most ${ACTIONS_MAX} actions. Start a new cluster.`;
-  if (!hasTime) notice ||= "A run ends after one hour. Start a new cluster.";
-  setText("notice", notice);
+  let limit = "";
+  if (!hasActions) limit = `A run has at most ${ACTIONS_MAX} actions. Start a new cluster.`;
+  if (!hasTime) limit = "A run ends after one hour. Start a new cluster.";
+  setText("notice", `${current.notice} ${limit}`.trim());
 
   setText("go", run.isPaused ? "Resume simulation" : "Pause simulation");
   byId("go").disabled = current.hasEnded;
@@ -153,16 +153,30 @@ function togglePause() {
   draw();
 }
 
-function changeSeed() {
+// The seed in its field. null: it is no seed, and the field says so.
+function readSeed() {
   const field = byId("seed");
-  let seed;
   try {
-    seed = parseNumber("The seed", field.value.trim(), SEED_MAX);
+    return parseNumber("The seed", field.value.trim(), SEED_MAX);
   } catch (error) {
     field.setCustomValidity(error.message);
-    return field.reportValidity();
+    field.reportValidity();
+    return null;
   }
-  return startRun({ seed });
+}
+
+// Starts a run with the settings that the controls show.
+function startChosenRun(changeSeed = (seed) => seed) {
+  const seed = readSeed();
+  if (seed === null) return;
+
+  const members = Number(byId("size").value);
+  return startRun({ seed: changeSeed(seed), members, hasBug: byId("bug").checked });
+}
+
+// A seed that the user has typed is kept.
+function nextSeed(seed) {
+  return seed === current.run.seed ? (seed + 1) % (SEED_MAX + 1) : seed;
 }
 
 async function copyLink() {
@@ -190,11 +204,11 @@ function onFrame(previousMs, nowMs) {
 for (const count of MEMBER_COUNTS) append(byId("size"), "option", {}, count);
 
 onControl("go", "click", togglePause);
-onControl("seed", "change", changeSeed);
+onControl("seed", "keydown", ({ key }) => key === "Enter" && startChosenRun());
 onControl("seed", "input", ({ target }) => target.setCustomValidity(""));
-onControl("size", "change", ({ target }) => startRun({ members: Number(target.value) }));
-onControl("bug", "change", ({ target }) => startRun({ hasBug: target.checked }));
-onControl("again", "click", () => startRun({ seed: (current.run.seed + 1) % (SEED_MAX + 1) }));
+onControl("size", "change", () => startChosenRun());
+onControl("bug", "change", () => startChosenRun());
+onControl("again", "click", () => startChosenRun(nextSeed));
 onControl("share", "click", copyLink);
 onControl("world", "click", ({ target }) => target.dataset.action && act(target.dataset.action));
 onControl("network", "keydown", (event) => {

@@ -24,6 +24,8 @@ pub struct Playground {
     world: World,
     /// Per member: whether the user has killed it, and not started it since.
     is_killed: Vec<bool>,
+    /// The number of calls that had begun before the user's last action.
+    calls_before_action: usize,
 }
 
 /// The action names no member, or does not fit the state of its member or link.
@@ -44,7 +46,7 @@ impl Playground {
         // The first events precede an action at time 0, as at any other time.
         let mut world = World::new(options, false);
         world.run_until(0);
-        Playground { world, is_killed: vec![false; members] }
+        Playground { world, is_killed: vec![false; members], calls_before_action: 0 }
     }
 
     /// Runs until this time, or until the end of the millisecond in which an invariant is violated.
@@ -71,6 +73,7 @@ impl Playground {
             UserAction::Start(member) => self.is_killed[member] = false,
             _ => {}
         }
+        self.calls_before_action = self.world.ops.len();
         self.world.apply_action(action);
         Ok(())
     }

@@ -38,6 +38,8 @@ pub struct WritesView {
     pub failed: usize,
     /// Whether no write has succeeded for seconds.
     pub are_failing: bool,
+    /// Whether a write has succeeded that began after the user's last action.
+    pub has_succeeded_since_action: bool,
 }
 
 /// What a member's process does. A running member has its Raft role.
@@ -65,15 +67,15 @@ pub struct MemberView {
     pub term: u64,
     /// Leader that this member knows, as an index of the members. `None`: it knows none.
     pub leader: Option<usize>,
-    pub(crate) commit: u64,
+    pub commit: u64,
     pub revision: i64,
     /// Last entries of the member's log.
-    pub(crate) log: Vec<EntryView>,
+    pub log: Vec<EntryView>,
 }
 
 #[derive(Serialize)]
-pub(crate) struct EntryView {
-    index: u64,
+pub struct EntryView {
+    pub index: u64,
     term: u64,
     /// Name of the command. Empty: the entry has none.
     command: String,
@@ -92,8 +94,18 @@ impl Playground {
             writes: self.writes_view(),
             compared: world.hashes.compared,
             messages: world.counts.messages,
-            failure: failure.map(|failure| (failure.invariant.to_string(), failure.detail.clone())),
+            failure: failure
+                .map(|failure| (failure.invariant.to_string(), self.with_names(&failure.detail))),
         }
+    }
+
+    /// The checkers name a member by its ID, which the page shows nowhere.
+    fn with_names(&self, detail: &str) -> String {
+        let members = self.world.members.iter().zip(1..);
+
+        members.fold(detail.to_owned(), |text, (member, number)| {
+            text.replace(&format!("{:x}", member.id), &format!("n{number}"))
+        })
     }
 
     pub(super) fn member_state(&self, index: usize) -> MemberState {
@@ -140,11 +152,13 @@ impl Playground {
         let mut view = WritesView::default();
         let mut last_success_us = 0;
 
-        for op in self.world.ops.iter().filter(|op| !op.ask.values().is_empty()) {
+        let ops = self.world.ops.iter().enumerate();
+        for (number, op) in ops.filter(|(_, op)| !op.ask.values().is_empty()) {
             let Some((returned_us, _)) = op.returned else { continue };
             match op.outcome {
                 Outcome::Ok { .. } => {
                     view.succeeded += 1;
+                    view.has_succeeded_since_action |= number >= self.calls_before_action;
                     last_success_us = last_success_us.max(returned_us);
                 }
                 Outcome::Unknown => view.failed += 1,

@@ -413,11 +413,15 @@ impl Options {
         norn_knobs::randomize(mix(self.seed), self.tiny_knobs())
     }
 
-    /// Options for the playground: no faults, default sizes, and slow enough for a person to
-    /// follow.
+    /// Options for the playground: no faults, default sizes and elections, and slow enough for a
+    /// person to follow.
     pub fn for_playground(seed: u64, nodes: usize) -> Options {
         let mut options = Options::draw(seed, Profile::Busy, None);
         options.nodes = nodes;
+        options.tick_ms = 100;
+        options.election_ticks = 10;
+        options.pre_vote = true;
+
         options.clients = 3;
         options.watchers = 2;
         options.think_us = 400_000;

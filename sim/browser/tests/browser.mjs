@@ -10,13 +10,17 @@ import { pathToFileURL } from "node:url";
 const { chromium } = createRequire(import.meta.url)("playwright-core");
 
 // The deadline of every wait. It allows for a slow and busy machine.
-const TIMEOUT_MS = 180_000;
+export const TIMEOUT_MS = 180_000;
 
 assert.ok(process.env.NORN_PLAYGROUND, "NORN_PLAYGROUND names no page: run .ci/playground");
 export const PAGE_URL = pathToFileURL(process.env.NORN_PLAYGROUND).href;
 
+export function pathOf(program) {
+  return execFileSync("sh", ["-c", `command -v ${program}`], { encoding: "utf8" }).trim();
+}
+
 const browser = await chromium.launch({
-  executablePath: execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim(),
+  executablePath: pathOf("chromium"),
   args: ["--disable-gpu", "--disable-quic"],
   timeout: TIMEOUT_MS,
 });

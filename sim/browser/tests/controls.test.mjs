@@ -107,6 +107,25 @@ pageTest("a violated invariant is named, stops the run, and has a link", async (
   assert.ok(await tab.isHidden("#violation"));
 });
 
+pageTest("on a narrow screen, a violation comes into view and names its member", async (page) => {
+  await page.setViewportSize({ width: 390, height: 700 });
+  await open(page, `bug=disk-forgotten&${HEALTHY}`);
+  await click(page, "Kill", "n3");
+  await click(page, "Start", "n3");
+
+  assert.match(await page.innerText("#violation"), /^n3: /);
+  for (const selector of ["#checks", "#violation"]) {
+    const { y, height } = await page.locator(selector).boundingBox();
+    assert.ok(y >= 0 && y + height <= 700, `${selector} is at ${y}`);
+  }
+});
+
+pageTest("no success is claimed while all members are down", async (page) => {
+  await open(page, "seed=1&paused=1&deeds=3000:kill-0,3000:kill-1,3000:kill-2&until=5600");
+
+  assert.notEqual(await page.textContent("#writes"), "Writes succeed.");
+});
+
 pageTest("the seed, the size and the planted bug are shown, and start a run", async (page) => {
   const waitForStart = async () => {
     await waitForText(page, "#go", "Pause simulation");
@@ -118,6 +137,11 @@ pageTest("the seed, the size and the planted bug are shown, and start a run", as
   await click(page, "New cluster");
   await waitForStart();
   assert.equal(await page.getByLabel("Seed").inputValue(), "42");
+
+  await page.getByLabel("Seed").fill("500");
+  await click(page, "New cluster");
+  await waitForStart();
+  assert.match(await copyLink(page), /^seed=500&/);
 
   await page.getByLabel("Seed").fill("7");
   await page.getByLabel("Seed").press("Enter");

@@ -128,6 +128,7 @@ pageTest("a run ends at the latest time that a link can have", async (page) => {
 
   assert.equal(await seconds(page), 3600);
   assert.match(await copyLink(page), /until=3600000$/);
+  assert.match(await page.textContent("#notice"), /^Link copied\. A run ends after one hour\./);
 });
 
 pageTest("a run takes no more actions than a link can have", async (page) => {

@@ -63,6 +63,34 @@ fn another_member_leads_when_the_leader_is_cut_off() {
 }
 
 #[test]
+fn cut_off_leader_has_uncommitted_entries_and_a_successor_within_seconds() {
+    for seed in 1..=20 {
+        let mut playground = run(seed, 5_000);
+        let first = leader(&playground).expect("a leader");
+
+        for other in (0..3).filter(|other| *other != first) {
+            playground.run_until_ms(playground.now_ms() + 400);
+            apply(&mut playground, [Cut(first.min(other), first.max(other))]);
+        }
+        playground.run_until_ms(playground.now_ms() + 5_000);
+
+        let member = &playground.view().members[first];
+        assert!(member.log.last().is_some_and(|entry| entry.index > member.commit), "{seed}");
+        assert!(leader(&playground).is_some_and(|second| second != first), "{seed}");
+    }
+}
+
+#[test]
+fn only_a_write_after_the_last_action_shows_that_writes_succeed() {
+    let mut playground = run(1, 5_000);
+    assert!(playground.view().writes.has_succeeded_since_action);
+
+    apply(&mut playground, (0..3).map(Kill));
+    playground.run_until_ms(5_600);
+    assert!(!playground.view().writes.has_succeeded_since_action);
+}
+
+#[test]
 fn paused_leader_follows_its_successor() {
     let mut playground = run(5, 5_000);
     let first = leader(&playground).expect("a leader");
@@ -173,7 +201,8 @@ fn violation_stops_the_clock_and_all_actions() {
     let mut playground = run_in_steps(Some(HarnessMutant::DiskForgotten), &actions, 1_000);
 
     let view = playground.view();
-    let (invariant, _) = view.failure.expect("a violation");
+    let (invariant, detail) = view.failure.expect("a violation");
+    assert!(detail.starts_with("n1: "), "{detail}");
     assert_eq!((invariant.as_str(), view.now_ms), ("The commit index survives a restart.", 6_000));
     assert_eq!(playground.apply_action(Kill(1)), Err(ImpossibleAction));
 }
