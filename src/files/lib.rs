@@ -265,7 +265,7 @@ impl LayeredReader {
             DiskOp::MakeDir { dir } if self.path(dir).is_some() && !self.is_dir(dir) => {
                 conflict(dir, "create")
             }
-            DiskOp::Sync { file } if self.lock_state().writing.contains_key(file) => Ok(()),
+            // A sync of an open file would also succeed after somebody has deleted it.
             DiskOp::Sync { file } | DiskOp::SyncDir { dir: file } if self.path(file).is_none() => {
                 Err(DiskError::NotFound { file: file.clone() })
             }
@@ -518,6 +518,19 @@ mod tests {
             || LayeredDisk::plain(DataDirPaths::new(&dir())),
             next,
         );
+    }
+
+    #[test]
+    fn sync_fails_once_the_file_has_been_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut disk = LayeredDisk::plain(DataDirPaths::new(dir.path()));
+        let file = FileName::new("log");
+
+        disk.execute(&DiskOp::Create { file: file.clone() }).unwrap();
+        disk.execute(&DiskOp::Write { file: file.clone(), offset: 0, data: "x".into() }).unwrap();
+        std::fs::remove_file(dir.path().join("log")).unwrap();
+
+        assert!(matches!(disk.execute(&DiskOp::Sync { file }), Err(DiskError::NotFound { .. })));
     }
 
     #[test]

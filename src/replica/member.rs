@@ -29,7 +29,6 @@ mod roster;
 mod saved;
 mod serving;
 mod sessions;
-mod sorted_queue;
 mod subscribers;
 mod verdicts;
 
@@ -336,6 +335,11 @@ impl<T> Member<T> {
         storage.payload_bytes(storage.own_snapshot().index, storage.last_index())
     }
 
+    /// Whether anybody waits for this member to apply a commit. A request to stop does.
+    fn has_requests(&self) -> bool {
+        !self.pending.is_empty() || self.stopping.is_some()
+    }
+
     fn is_voter(&self) -> bool {
         self.roster.member(self.identity.member.id).is_some_and(|own| own.is_voter)
     }
@@ -586,9 +590,7 @@ impl<T> Member<T> {
             return;
         }
 
-        if !self.pending.is_empty()
-            && self.asked_for_commits_at.replace(self.tick) != Some(self.tick)
-        {
+        if self.has_requests() && self.asked_for_commits_at.replace(self.tick) != Some(self.tick) {
             self.outputs.push(Output::Send(leader, PeerMessage::HasRequests));
         }
 

@@ -213,6 +213,20 @@ mod tests {
     }
 
     #[test]
+    fn file_of_another_snapshot_is_refused() {
+        let snapshot =
+            |index| Snapshot { index: Index(index), term: Term(1), ..Snapshot::default() };
+        let mut disk = MemDisk::new();
+        create_at(&mut disk, &options(1), &snapshot(9), "newer".into()).unwrap();
+
+        let mut ops = FileWriter::whole(&snapshot(5), "older".into()).ops;
+        files::adopt_saved(&snapshot(9), &mut ops);
+        ops.iter().for_each(|op| disk.execute(op).unwrap());
+
+        assert!(matches!(open(&mut disk, &options(1), |_| Ok(())), Err(Error::SnapshotFile(_))));
+    }
+
+    #[test]
     fn empty_disk_is_not_taken_for_a_member() {
         let mut disk = MemDisk::new();
 

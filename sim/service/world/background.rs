@@ -114,10 +114,11 @@ impl World<'_> {
             received.push(Message { snapshot: Some(snapshot.into()), ..message });
         }
 
-        // Most steps of a job take no time, and some outlast its limits.
+        // Most steps of a job take no time, and some outlast its limits. A snapshot has many.
+        let slow_permille = if is_in_background { *self.rng.pick(&[0, 0, 300]) } else { 300 };
         let mut took = Duration::ZERO;
         let elapsed = || {
-            took += Duration::from_secs(self.rng.chance_permille(300).into());
+            took += Duration::from_secs(self.rng.chance_permille(slow_permille).into());
             took
         };
         process.finished_jobs.push(job.run(&machine.disk, elapsed));

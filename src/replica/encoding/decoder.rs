@@ -1,7 +1,7 @@
 //! Reads a value. Whatever the type does not take is an error.
 
 use rmp::Marker;
-use serde::de::value::StrDeserializer;
+use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, Visitor};
 
 use super::input::Input;
@@ -134,6 +134,16 @@ impl<'de, I: Input<'de>> Decoder<I> {
         }
     }
 
+    /// A name that the type has listed needs no copy that it could borrow.
+    fn take_variant(&mut self, len: usize, variants: &[&'static str]) -> Decoded<&'de str> {
+        let ahead = self.input.peek(len).get(..len);
+
+        match variants.iter().find(|variant| ahead == Some(variant.as_bytes())) {
+            Some(variant) => self.input.take(len).map(|_| *variant),
+            None => to_str(self.input.lend(len)?),
+        }
+    }
+
     /// The bytes of a 128-bit integer, if one is next.
     fn take_wide_integer(&mut self) -> Option<[u8; 16]> {
         let head = [Marker::Bin8.to_u8(), 16];
@@ -227,12 +237,12 @@ impl<'de, I: Input<'de>> Deserializer<'de> for &mut Decoder<I> {
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         name: &'static str,
-        _: &'static [&'static str],
+        variants: &'static [&'static str],
         visitor: V,
     ) -> Decoded<V::Value> {
         match self.input.token()? {
             Token::Str(len) => {
-                visitor.visit_enum(StrDeserializer::new(to_str(self.input.take(len)?)?))
+                visitor.visit_enum(BorrowedStrDeserializer::new(self.take_variant(len, variants)?))
             }
             Token::Map(1) => self.nested(|decoder| visitor.visit_enum(decoder)),
             _ => Err(DecodeError(format!("the value is no variant of `{name}`"))),

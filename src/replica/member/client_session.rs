@@ -1,22 +1,23 @@
 //! A client's side of the sessions: it numbers the writes, and says which it still waits for.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::protocol::{Refusal, Write, WriteId};
-use super::sorted_queue::SortedQueue;
 
 #[derive(Debug)]
 pub struct ClientSession {
     client: u64,
     next_sequence: u64,
-    pending: SortedQueue<()>,
+    pending: BTreeSet<u64>,
     position: u64,
 }
 
 impl ClientSession {
     /// `client` is a random number.
     pub fn new(client: u64) -> ClientSession {
-        ClientSession { client, next_sequence: 0, pending: SortedQueue::default(), position: 0 }
+        ClientSession { client, next_sequence: 0, pending: BTreeSet::new(), position: 0 }
     }
 
     /// Takes the position of a response. A write needs a recent one, or a group with very many
@@ -29,11 +30,11 @@ impl ClientSession {
     pub fn begin(&mut self, command: Bytes) -> Write {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
-        self.pending.insert(sequence, ());
+        self.pending.insert(sequence);
 
         Write {
             id: WriteId { client: self.client, sequence },
-            first_pending: self.pending.first().expect("this write is pending"),
+            first_pending: *self.pending.first().expect("this write is pending"),
             sent_after: self.position,
             command,
         }
@@ -47,6 +48,6 @@ impl ClientSession {
 
     /// Says that a write has its result, or is given up.
     pub fn finish(&mut self, id: WriteId) {
-        self.pending.remove(id.sequence);
+        self.pending.remove(&id.sequence);
     }
 }

@@ -40,7 +40,7 @@ impl<T> Member<T> {
     /// A job costs two switches of threads. So if nobody waits for the commands, they are applied
     /// together, once they fill a job or a tick has passed.
     fn take_replica_task(&mut self) -> Option<Task> {
-        let is_awaited = self.raft().is_leader() || !self.pending.is_empty();
+        let is_awaited = self.raft().is_leader() || self.has_requests();
         let is_due = is_awaited
             || self.raft().applied() < self.committed_at_tick
             || self.replica.has_full_job();

@@ -63,8 +63,7 @@ pub(super) struct Draft {
 }
 
 pub(super) enum Serving {
-    /// It is too large, or the draft was made from it.
-    Skipped,
+    TooLarge,
     ToBeDigested,
     /// The entries that the serving state has beyond the draft, and its digest if it has one.
     Digested(Vec<Entry>, Option<u64>),
@@ -100,6 +99,8 @@ struct DraftFile<'a> {
     writer: FileWriter,
     ops: Vec<DiskOp>,
     error: Option<DiskError>,
+    elapsed: &'a mut dyn FnMut() -> Duration,
+    disk_time: Duration,
 }
 
 impl Drafter<'_> {
@@ -119,25 +120,29 @@ impl Drafter<'_> {
             return Err(SaveError::Replay(difference.to_string()));
         }
 
-        let began_at = elapsed();
-        let draft = self.save(&state, checkpoint.snapshot)?;
-
-        let is_quick = elapsed() < began_at + QUICK_SAVE;
-        Ok(Draft {
-            serving: if is_quick { Serving::ToBeDigested } else { Serving::Skipped },
-            ..draft
-        })
+        self.save(&state, checkpoint.snapshot, &mut elapsed)
     }
 
-    pub(super) fn save(&self, state: &Replicated, snapshot: Snapshot) -> Result<Draft, SaveError> {
+    pub(super) fn save(
+        &self,
+        state: &Replicated,
+        snapshot: Snapshot,
+        elapsed: &mut dyn FnMut() -> Duration,
+    ) -> Result<Draft, SaveError> {
+        let began_at = elapsed();
+
         let mut ops = Vec::new();
         let writer = FileWriter::create(&mut ops);
-        let mut file = DraftFile { drafter: self, writer, ops, error: None };
+        let disk_time = Duration::ZERO;
+        let mut file = DraftFile { drafter: self, writer, ops, error: None, elapsed, disk_time };
 
         let mut buffer = Vec::new();
         let saved = state.save(&mut Out::in_pieces(&mut buffer, &mut file));
 
-        let DraftFile { mut writer, mut ops, error, .. } = file;
+        let DraftFile { mut writer, mut ops, error, elapsed, disk_time, .. } = file;
+        let is_quick = elapsed() < began_at + disk_time + QUICK_SAVE;
+        let serving = if is_quick { Serving::ToBeDigested } else { Serving::TooLarge };
+
         let failed = |error: DiskError| SaveError::Disk(error.into());
         error.map_or(Ok(()), Err).map_err(failed)?;
         let digest = saved.map_err(|cause| SaveError::Unsavable(Unsavable::Serialize(cause)))?;
@@ -146,7 +151,7 @@ impl Drafter<'_> {
         let file_bytes = writer.finish(&snapshot, &mut ops);
         self.execute(&mut ops).map_err(failed)?;
 
-        Ok(Draft { snapshot, digest, file_bytes, serving: Serving::Skipped })
+        Ok(Draft { snapshot, digest, file_bytes, serving })
     }
 
     /// A snapshot lets the log be purged, so it must first have been restored once.
@@ -167,6 +172,11 @@ impl Drafter<'_> {
             }
         }
         Ok(Checked { snapshot, file: UnsyncedFile { bytes: file_bytes, ops: Vec::new() }, digest })
+    }
+
+    /// The next draft or start would replace the file, so a failure to remove it does no harm.
+    pub(super) fn discard(&self) {
+        let _ = self.disk.write(&DiskOp::Remove { file: files::being_saved() });
     }
 
     fn read(
@@ -193,7 +203,10 @@ impl Sink for DraftFile<'_> {
         let piece = std::mem::replace(buffer, Vec::with_capacity(2 * self.piece_bytes()));
         self.writer.append(piece.into(), &mut self.ops);
 
+        let began_at = (self.elapsed)();
         let written = self.drafter.execute(&mut self.ops);
+        self.disk_time += (self.elapsed)().saturating_sub(began_at);
+
         written.map_err(|error| serde::ser::Error::custom(self.error.insert(error)))
     }
 }

@@ -95,7 +95,7 @@ impl Job {
         let Job { program, piece_bytes, task } = self;
         let drafter = Drafter { program: &program, disk, piece_bytes };
 
-        FinishedJob(match task {
+        let outcome = match task {
             Task::Replica(job) => run_for_replica(job, &drafter),
             Task::Queries { state, queries } => answer(state, queries, elapsed),
             Task::Rebuild(sources, checkpoint) => {
@@ -106,7 +106,15 @@ impl Job {
                 Outcome::Digested { state, draft }
             }
             Task::Check(draft) => Outcome::Checked(drafter.check(draft)),
-        })
+        };
+
+        if let Outcome::Rebuilt(Err(_))
+        | Outcome::Checked(Err(_))
+        | Outcome::Replica { encoded: Some(Err(_)), .. } = outcome
+        {
+            drafter.discard();
+        }
+        FinishedJob(outcome)
     }
 }
 
@@ -114,7 +122,7 @@ fn run_for_replica(job: replica_job::Job<Replicated>, drafter: &Drafter) -> Outc
     let mut encoded = None;
 
     let save = |state: &Replicated, snapshot: &Snapshot| {
-        let draft = drafter.save(state, snapshot.clone());
+        let draft = drafter.save(state, snapshot.clone(), &mut || Duration::ZERO);
 
         let (file, digest) = match draft.and_then(|draft| drafter.check(draft)) {
             Ok(Checked { file, digest, .. }) => (Some(file), Ok(digest)),

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::protocol::{Change, LARGE_BYTES, Read, Refusal, Write, WriteId};
-use super::sorted_queue::SortedQueue;
 
 /// Limits for all waiting requests together.
 const REQUESTS_MAX: usize = 65_536;
@@ -30,8 +29,7 @@ pub(super) enum Ordered {
 }
 
 pub(super) struct Pending<T> {
-    /// By client. One that has no write stays until the next tick, to use its memory again.
-    writes: BTreeMap<u64, SortedQueue<Waiting<T, Write>>>,
+    writes: BTreeMap<WriteId, Waiting<T, Write>>,
     /// Reads by the round that confirms them.
     reads: BTreeMap<u64, Vec<Waiting<T, Ordered>>>,
     /// Queries that the state is recent enough for.
@@ -116,17 +114,17 @@ impl<T> Pending<T> {
         let (id, bytes) = (write.id, write.command.len());
         let waiting = self.admit(token, write, bytes, tick);
 
-        let earlier = self.writes.entry(id.client).or_default().insert(id.sequence, waiting)?;
+        let earlier = self.writes.insert(id, waiting)?;
         Some(self.release(earlier).0)
     }
 
     pub(super) fn take_write(&mut self, id: WriteId) -> Option<(T, Write)> {
-        let waiting = self.writes.get_mut(&id.client)?.remove(id.sequence)?;
+        let waiting = self.writes.remove(&id)?;
         Some(self.release(waiting))
     }
 
     pub(super) fn writes(&self) -> impl Iterator<Item = &Write> {
-        self.writes.values().flat_map(SortedQueue::values).map(|waiting| &waiting.request)
+        self.writes.values().map(|waiting| &waiting.request)
     }
 
     pub(super) fn add_read(&mut self, token: T, request: Ordered, tick: u64) {
@@ -303,13 +301,9 @@ impl<T> Pending<T> {
     }
 
     fn take_writes(&mut self, is_taken: impl Fn(&Waiting<T, Write>) -> bool) -> Vec<T> {
-        let mut writes = Vec::new();
+        let writes: Vec<_> = self.writes.extract_if(.., |_, write| is_taken(write)).collect();
 
-        self.writes.retain(|_, of_client| {
-            of_client.take_if(&is_taken, &mut writes);
-            of_client.first().is_some()
-        });
-        writes.into_iter().map(|write| self.release(write).0).collect()
+        writes.into_iter().map(|(_, write)| self.release(write).0).collect()
     }
 
     /// Takes reads and changes by the tick of their arrival, which the reads of a round share.

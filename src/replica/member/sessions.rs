@@ -10,7 +10,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::protocol::{Refusal, Write, WriteId};
-use super::sorted_queue::SortedQueue;
 
 /// The bytes of results that are kept.
 const RESULT_BYTES_MAX: usize = 128 << 20;
@@ -82,7 +81,7 @@ struct Session {
     forgotten_until: u64,
     last_position: u64,
     first_pending: u64,
-    results: SortedQueue<WriteResult>,
+    results: BTreeMap<u64, WriteResult>,
 }
 
 impl Sessions {
@@ -97,18 +96,18 @@ impl Sessions {
             forgotten_until: self.forgotten_until,
             last_position: 0,
             first_pending: 0,
-            results: SortedQueue::default(),
+            results: BTreeMap::new(),
         });
         session.last_position = position;
 
         session.first_pending = session.first_pending.max(write.first_pending);
-        while let Some(oldest) = session.results.first()
-            && oldest < session.first_pending
+        while let Some(oldest) = session.results.first_entry()
+            && *oldest.key() < session.first_pending
         {
-            self.result_bytes -= session.results.remove(oldest).as_ref().map_or(0, size_of_result);
+            self.result_bytes -= size_of_result(&oldest.remove());
         }
 
-        if let Some(result) = session.results.get(write.id.sequence) {
+        if let Some(result) = session.results.get(&write.id.sequence) {
             return result.clone();
         }
         if write.id.sequence < session.first_pending || write.sent_after < session.forgotten_until {
@@ -126,7 +125,7 @@ impl Sessions {
         let idle = self.by_client.iter().filter(move |(_, own)| own.last_position <= position);
 
         idle.filter_map(|(&client, session)| {
-            Some(WriteId { client, sequence: session.results.last()? })
+            Some(WriteId { client, sequence: *session.results.last_key_value()?.0 })
         })
     }
 

@@ -1,7 +1,5 @@
 //! Restores a state from a snapshot's file piece by piece, so that the file is never in memory
-//! beside it. The checksum is known only at the end, and then overrules any other result.
-
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+//! beside it.
 
 use bytes::Bytes;
 use norn_raft::{Snapshot, codec};
@@ -43,7 +41,20 @@ struct FileSource<'a> {
     error: Option<DiskError>,
 }
 
+/// Reads the file twice, because a state machine may abort on bytes that it has never written.
 pub(crate) fn restore<M>(
+    disk: &dyn DiskRead,
+    file: &FileName,
+    piece_bytes: usize,
+    restore: impl FnOnce(&mut Pieces) -> Result<M, Error>,
+) -> Result<Restored<M>, Error> {
+    read(disk, file, piece_bytes, |_| Ok(()))?;
+
+    read(disk, file, piece_bytes, restore)
+}
+
+/// A wrong checksum overrules the result of `restore`.
+fn read<M>(
     disk: &dyn DiskRead,
     file: &FileName,
     piece_bytes: usize,
@@ -60,9 +71,8 @@ pub(crate) fn restore<M>(
     let offset = head.data_at as u64;
     let mut source = FileSource { disk, file, piece_bytes, offset, crc, error: None };
 
-    // A type's `Deserialize` may panic on bytes that it has never written.
     let mut pieces = Pieces::new(&mut source, head.data_bytes);
-    let state = catch_unwind(AssertUnwindSafe(|| restore(&mut pieces)));
+    let state = restore(&mut pieces);
     pieces.finish();
 
     source.error.map_or(Ok(()), Err)?;
@@ -71,8 +81,7 @@ pub(crate) fn restore<M>(
         return Err(corrupt("checksum mismatch").into());
     }
 
-    let state = state.unwrap_or_else(|panic| resume_unwind(panic))?;
-    Ok(Restored { state, snapshot: codec::decode_snapshot(metadata)?, file_bytes })
+    Ok(Restored { state: state?, snapshot: codec::decode_snapshot(metadata)?, file_bytes })
 }
 
 impl Head {

@@ -170,3 +170,22 @@ impl Disk for ThreadedDisk {
         self.completions.try_recv().ok()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn job_that_outlives_its_member_neither_writes_nor_keeps_the_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = ThreadedDisk::new(LockedDir::open(dir.path()).unwrap()).unwrap();
+
+        let of_job = disk.for_jobs.clone();
+        let create = DiskOp::Create { file: FileName::new("draft") };
+        assert_eq!(of_job.write(&create), Ok(()));
+
+        disk.close();
+        assert_eq!(of_job.write(&create), Err(DiskError::Latched));
+        assert!(LockedDir::open(dir.path()).is_ok());
+    }
+}

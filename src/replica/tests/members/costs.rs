@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use norn_replica::Service;
-use norn_replica::member::{Program, Reply, Request, Seen, encode_value};
+use norn_replica::member::{Input, Program, Reply, Request, Seen, encode_value};
 use serde::{Deserialize, Serialize};
 
 use crate::group::Group;
@@ -75,4 +75,13 @@ fn no_request_at_a_follower_waits_for_a_heartbeat() {
 
     add_one_without_time(&mut group, 0);
     assert!(matches!(group.results[..], [Ok(_), Ok(Reply::Value(_))]), "{:?}", group.results);
+}
+
+#[test]
+fn follower_that_stops_does_not_wait_for_a_heartbeat() {
+    let mut group = idle_group();
+    add_one_without_time(&mut group, 0);
+
+    group.give_without_time(1, Input::Stop);
+    assert_eq!(group.member(1).position(), group.member(0).position());
 }

@@ -131,9 +131,13 @@ impl Group {
         }
     }
 
-    /// Gives a member a request. No time passes, so no heartbeat is sent.
     pub(crate) fn request_without_time(&mut self, at: usize, request: Request) {
-        self.machines[at].inbox.push(Input::Request((), request));
+        self.give_without_time(at, Input::Request((), request));
+    }
+
+    /// Gives a member an input. No time passes, so no heartbeat is sent.
+    pub(crate) fn give_without_time(&mut self, at: usize, input: Input<()>) {
+        self.machines[at].inbox.push(input);
 
         while self.machines.iter().any(|machine| !machine.inbox.is_empty()) {
             (0..self.machines.len()).for_each(|at| self.take_turn(at));

@@ -2,6 +2,7 @@
 
 mod costs;
 mod differences;
+mod drafts;
 mod group;
 mod restarts;
 mod upgrades;
