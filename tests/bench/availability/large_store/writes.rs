@@ -1,22 +1,41 @@
 //! What writes cost on the disk and in memory.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use norn_client::method;
-use norn_load::process::{status_field, written_sum};
+use norn_load::options::{Options, WorkloadKind};
+use norn_load::process::status_field;
+use norn_load::run::run_workload;
 use norn_proto::etcdserverpb as pb;
-use tokio::time::interval;
+use rustix::fs::{major, minor};
 
 use super::{Dataset, client, compact};
 use crate::availability::servers::{Servers, Target};
 use crate::availability::traffic::{block_on, data_range};
 use crate::availability::{Cell, Result, Scenario, ScenarioError, Verdict};
 
-const STEADY_PUTS_PER_SECOND: u32 = 200;
-const STEADY_VALUE_BYTES: usize = 2_000;
-/// The steady writes last this many times `--duration`: ten minutes by default.
-const STEADY_DURATIONS: u32 = 60;
+/// Puts at a fixed rate, so that both servers write the same data in the same time.
+#[derive(Clone, Copy)]
+struct SteadyPuts {
+    value_bytes: usize,
+    per_second: u64,
+    clients: usize,
+}
+
+/// A lone put has an fsync to itself, and concurrent ones share theirs.
+const STEADY_PUTS: [SteadyPuts; 3] = [
+    SteadyPuts { value_bytes: 256, per_second: 200, clients: 1 },
+    SteadyPuts { value_bytes: 256, per_second: 5_000, clients: 100 },
+    SteadyPuts { value_bytes: 2_000, per_second: 200, clients: 1 },
+];
+/// The steady writes last this many times `--duration`: five minutes by default.
+const STEADY_DURATIONS: u32 = 30;
+
+/// The position of the written sectors in a block device's `stat`, and the size of those sectors.
+const WRITTEN_SECTORS_FIELD: usize = 6;
+const SECTOR_BYTES: u64 = 512;
 
 const BUDGET_FLAG: &str = "--memory-budget";
 const BUDGETS: [&str; 2] = ["64MiB", "512MiB"];
@@ -25,8 +44,16 @@ const FLOOD_CONNECTIONS: usize = 100;
 const FLOOD_VALUE_BYTES: usize = 1_000_000;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let name = "bytes that reach the disk for puts of 2 kB at 200 a second";
-    let mut scenarios = vec![Scenario::with_one_row(name, "no more than etcd's", measure_disk)];
+    let mut scenarios = Vec::new();
+
+    for puts in STEADY_PUTS {
+        let SteadyPuts { value_bytes, per_second, .. } = puts;
+        let name = format!(
+            "bytes that reach the disk for puts of {value_bytes} B at {per_second} a second"
+        );
+        let measure = move |target: &Target<'_>| measure_disk(target, puts);
+        scenarios.push(Scenario::with_one_row(name, "no more than etcd's", measure));
+    }
 
     for keys in MEMORY_KEYS {
         for budget in BUDGETS {
@@ -38,26 +65,50 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     scenarios
 }
 
-fn measure_disk(target: &Target<'_>) -> Result<Cell> {
+fn measure_disk(target: &Target<'_>, puts: SteadyPuts) -> Result<Cell> {
     let servers = Dataset { keys: 1, has_large_values: false }.start(target, 1, &[])?;
-    let duration = target.plan.duration * STEADY_DURATIONS;
-    let count = (duration.as_secs_f64() * f64::from(STEADY_PUTS_PER_SECOND)) as usize;
-    let before = written_sum(&servers.pids());
+    let load = Options {
+        kind: WorkloadKind::Put,
+        endpoints: servers.endpoints(),
+        value_bytes: puts.value_bytes,
+        rate: puts.per_second,
+        clients: puts.clients,
+        conns: puts.clients.div_ceil(10),
+        warmup: Duration::ZERO,
+        duration: target.plan.duration * STEADY_DURATIONS,
+        ..target.plan.load.clone()
+    };
 
-    block_on(async {
-        let client = client(&servers)?;
-        let mut ticks = interval(Duration::from_secs(1) / STEADY_PUTS_PER_SECOND);
-        for number in 0..count {
-            ticks.tick().await;
-            client.call(&method::PUT, &put(number % 10_000, STEADY_VALUE_BYTES)).await?;
-        }
-        Ok(())
-    })?;
+    let before = written_to_disk(&servers.data_dir(0))?;
+    let report = norn_load::run::block_on(run_workload(&load))?;
+    let written = written_to_disk(&servers.data_dir(0))? - before;
 
-    let figure = (written_sum(&servers.pids()) - before) as f64 / count as f64;
-    let text = format!("{:.1} kB per put", figure / 1e3);
+    if report.operations == 0 {
+        return Err(ScenarioError::Failed(format!("no put has succeeded: {:?}", report.errors)));
+    }
+
+    let figure = written as f64 / report.operations as f64;
+    let text = format!("{:.2} kB per put", figure / 1e3);
     let verdict = Verdict::PercentOfEtcd { figure, percent: 100.0 };
     Ok(Cell::new(text, verdict).with_figure("per put", figure / 1e3, "kB"))
+}
+
+/// The bytes that the disk of a directory has received from all programs, after a sync.
+///
+/// A process's own counter lacks the file system's journal, and counts all of a large page of the
+/// cache when a part of it changes.
+fn written_to_disk(dir: &Path) -> Result<u64> {
+    rustix::fs::sync();
+
+    let device = rustix::fs::stat(dir).map_err(std::io::Error::from)?.st_dev;
+    let stat = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
+    let stat = std::fs::read_to_string(stat).unwrap_or_default();
+    let sectors = stat.split_whitespace().nth(WRITTEN_SECTORS_FIELD);
+
+    match sectors.and_then(|sectors| sectors.parse::<u64>().ok()) {
+        Some(sectors) => Ok(sectors * SECTOR_BYTES),
+        None => Err(ScenarioError::Unavailable("not run: TMPDIR is on no block device".to_owned())),
+    }
 }
 
 fn put(key: usize, value_bytes: usize) -> pb::PutRequest {

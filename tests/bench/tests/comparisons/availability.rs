@@ -73,6 +73,14 @@ fn interrupted_transfers_and_compaction_latency_are_measured() {
 }
 
 #[test]
+fn bytes_that_reach_the_disk_are_measured() {
+    let cells = cells_of(&["large-store", "--duration=20ms", "--only=256 B at 5000"]);
+
+    let [cell] = &cells[..] else { panic!("{cells:?}") };
+    assert!(cell.ends_with(" kB per put") || cell.contains("no block device"), "{cell}");
+}
+
+#[test]
 fn costs_of_a_large_store_are_measured() {
     let only = "--only=replace,large values,page";
     let cells = cells_of(&["large-store", "--shrink=2000", only]);
