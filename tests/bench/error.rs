@@ -21,6 +21,8 @@ pub(crate) enum BenchError {
     Client(#[from] norn_client::Error),
     #[error(transparent)]
     Http(#[from] hyper::Error),
+    #[error(transparent)]
+    Http2(#[from] h2::Error),
     #[error("HTTP status {0}")]
     HttpStatus(http::StatusCode),
     #[error(transparent)]

@@ -6,6 +6,7 @@
 
 mod dataset;
 mod filling;
+mod gzip;
 mod http;
 mod meter;
 mod outcome;

@@ -6,6 +6,7 @@
 
 mod auth;
 mod backup;
+mod compressed;
 mod ctl;
 mod json;
 mod kv;
@@ -30,6 +31,7 @@ pub(crate) fn groups() -> Vec<Group> {
         locks::groups,
         auth::groups,
         members::groups,
+        compressed::groups,
         json::groups,
         proxies::groups,
         ctl::groups,

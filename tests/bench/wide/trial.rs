@@ -10,6 +10,7 @@ use norn_client::method::Method;
 use norn_client::{Client, Options};
 use norn_faults::port::Port;
 use norn_faults::process::{ServerProcess, server_command};
+use norn_load::process::rss_sum;
 use prost::Message;
 
 use super::dataset::Stored;
@@ -18,7 +19,7 @@ use super::outcome::Outcome;
 use super::probe::Probe;
 use crate::error::BenchError;
 use crate::local_cluster::{Launch, LocalCluster};
-use crate::production;
+use crate::{process, production};
 
 /// The cluster that a group of rows needs.
 #[derive(Clone, Copy)]
@@ -209,6 +210,20 @@ impl Trial {
 
         self.cluster.stop();
         Ok(())
+    }
+
+    /// Stops the members, and returns their cost from the signal until they have exited. The memory
+    /// is that at the signal, because the kernel forgets the peak of a process that has exited.
+    pub(crate) async fn measure_stop(&mut self) -> Outcome<Cost> {
+        self.client = self.new_client()?;
+        let pids = self.cluster.pids();
+        let cpu_before = settle(&pids).await? + process::children_cpu_time()?;
+        let peak_bytes = rss_sum(&pids);
+
+        self.cluster.stop();
+
+        let cpu = process::children_cpu_time()?.saturating_sub(cpu_before);
+        Ok(Cost { cpu, peak_bytes, ..Cost::default() })
     }
 
     /// Starts the stopped members, and returns their cost until the first read.

@@ -1,6 +1,7 @@
 //! Many watches on a number of gRPC streams, whose events are counted.
 
 use futures_util::future::try_join_all;
+use http::HeaderMap;
 use http::uri::PathAndQuery;
 use norn_client::method::{self, Idempotency, Method};
 use norn_client::{Client, RelayedCall, RelayedStream};
@@ -32,6 +33,16 @@ impl Watchers {
         stream_count: usize,
         watches: impl IntoIterator<Item = pb::WatchCreateRequest>,
     ) -> Outcome<Watchers> {
+        Watchers::open_with(trial, &HeaderMap::new(), stream_count, watches).await
+    }
+
+    /// Like [`Watchers::open`], with these headers on each stream.
+    pub(crate) async fn open_with(
+        trial: &Trial,
+        headers: &HeaderMap,
+        stream_count: usize,
+        watches: impl IntoIterator<Item = pb::WatchCreateRequest>,
+    ) -> Outcome<Watchers> {
         let mut requests = vec![Vec::new(); stream_count];
         for (index, watch) in watches.into_iter().enumerate() {
             requests[index % stream_count].push(watch);
@@ -39,9 +50,12 @@ impl Watchers {
 
         let mut opening = Vec::new();
         for connection in requests.chunks(STREAMS_PER_CONNECTION) {
-            let client = trial.new_client()?;
+            let client = Client::new(trial.address.as_str())?.without_timeout();
             let streams = connection.iter().filter(|watches| !watches.is_empty());
-            opening.extend(streams.map(|watches| WatchStream::open(client.clone(), watches)));
+            for watches in streams {
+                let stream = open_stream(&client, method::WATCH, headers.clone());
+                opening.push(WatchStream::open(stream, watches));
+            }
         }
         Ok(Watchers { streams: try_join_all(opening).await? })
     }
@@ -87,8 +101,10 @@ impl Watchers {
 }
 
 impl WatchStream {
-    async fn open(client: Client, watches: &[pb::WatchCreateRequest]) -> Outcome<WatchStream> {
-        let stream = open_stream(&client, method::WATCH);
+    async fn open(
+        stream: RelayedStream,
+        watches: &[pb::WatchCreateRequest],
+    ) -> Outcome<WatchStream> {
         let mut stream = WatchStream { stream, ids: Vec::new(), events: 0 };
         for watch in watches {
             stream.send(RequestUnion::CreateRequest(watch.clone()));
@@ -120,10 +136,14 @@ impl WatchStream {
 }
 
 /// A stream of encoded messages in both directions. It sends while it is read.
-pub(crate) fn open_stream<Q, R>(client: &Client, method: Method<Q, R>) -> RelayedStream {
+pub(crate) fn open_stream<Q, R>(
+    client: &Client,
+    method: Method<Q, R>,
+    headers: HeaderMap,
+) -> RelayedStream {
     client.relay_stream(RelayedCall {
         path: PathAndQuery::from_static(method.path()),
-        headers: http::HeaderMap::new(),
+        headers,
         idempotency: Idempotency::ReadOnly,
     })
 }

@@ -7,15 +7,18 @@ use norn_tests::command::{run, server_path};
 
 use crate::norn_measure;
 
-/// A row of each interface.
-const ROWS: [&str; 8] = [
+/// A row of each interface, and of each way to measure.
+const ROWS: [&str; 11] = [
     "ranges: RangeStream",
     "watches: cancel watches",
+    "auth: change a role beside its watches",
+    "gzip: list",
     "JSON: WebSocket replay",
     "grpc-proxy: cached get",
     "TCP gateway: list",
     "ctl: watch -w json",
     "utl: snapshot restore",
+    "stop: after writes",
     "backup: restore",
 ];
 
@@ -29,7 +32,7 @@ fn wide(args: &[&str]) -> String {
 #[test]
 fn each_interface_has_a_row_with_its_growth() {
     let report = wide(&["--rounds=1", "--only", &ROWS.join(",")]);
-    assert!(report.contains("Operations: 8."), "{report}");
+    assert!(report.contains("Operations: 11."), "{report}");
 
     for name in ROWS {
         let row = report.lines().find(|line| line.starts_with(&format!("| {name} |")));

@@ -1,11 +1,13 @@
 //! Logins, tokens, users, roles and permissions.
 
+use http::{HeaderMap, HeaderName, HeaderValue};
 use norn_client::{Access, Client, Options, method, prefix};
 use norn_proto::{authpb, etcdserverpb as pb};
 
 use super::kv;
 use super::leases::{LONG_TTL, grant};
-use crate::wide::dataset::{Dataset, get};
+use super::watches::Spread;
+use crate::wide::dataset::{Dataset, get, watch};
 use crate::wide::outcome::{Outcome, expect_at_least, expect_count};
 use crate::wide::row::{Group, Row, read, write};
 use crate::wide::trial::{PASSWORD, Setup, Trial, concurrently};
@@ -33,6 +35,8 @@ pub(super) fn groups() -> Vec<Group> {
         add_users(),
         list_users(),
         delete_roles(),
+        change_role("change a role beside its watches", "watches", Spread::OneStream(2_000)),
+        change_role("change a role beside its watch streams", "streams", Spread::OwnStreams(300)),
     ];
     let mut groups = vec![Group::new("auth", Setup::SimpleTokens, rows)];
 
@@ -168,4 +172,37 @@ fn delete_roles() -> Row {
         let delete = async |index| Ok(trial.client.delete_role(&format!("user-{index}")).await?);
         trial.measure_calls(trial.scaled(USUAL_USERS), delete).await
     })
+}
+
+/// Grants a permission to a role and revokes it, while a user with that role watches other keys.
+fn change_role(name: &str, role: &'static str, spread: Spread) -> Row {
+    const CHANGES: usize = 20;
+
+    write(name, async move |trial| {
+        add_user_with_role(trial, role).await?;
+        trial.client.grant_permission(role, Access::Read, prefix(PERMITTED.prefix)).await?;
+
+        let headers = log_in(trial, role).await?;
+        let mut watchers = spread.open_with(trial, &headers, |_| watch(PERMITTED.key(0))).await?;
+
+        let change = async || {
+            trial.client.grant_permission(role, Access::Read, "other").await?;
+            Ok(trial.client.revoke_permission(role, "other").await?)
+        };
+        let cost = trial.measure_repeated(CHANGES, change).await?;
+
+        // All watches must have outlasted the changes.
+        trial.call(method::PUT, PERMITTED.put(0)).await?;
+        watchers.receive(1).await?;
+        Ok(cost)
+    })
+}
+
+/// Returns the headers of a call by this user.
+async fn log_in(trial: &Trial, name: &str) -> Outcome<HeaderMap> {
+    let request = pb::AuthenticateRequest { name: name.into(), password: PASSWORD.into() };
+    let token = trial.call(method::AUTHENTICATE, request).await?.token;
+    let token = HeaderValue::try_from(token).expect("a token is printable");
+
+    Ok(HeaderMap::from_iter([(HeaderName::from_static("token"), token)]))
 }

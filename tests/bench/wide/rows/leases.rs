@@ -1,5 +1,6 @@
 //! Many leases, and one lease with many keys.
 
+use http::HeaderMap;
 use norn_client::method;
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
@@ -64,7 +65,7 @@ pub(super) fn renew(usual_count: usize) -> Row {
         let ids = ensure_leases(trial, usual_count).await?;
 
         let renew = async {
-            let mut stream = open_stream(&trial.client, method::LEASE_KEEP_ALIVE);
+            let mut stream = open_stream(&trial.client, method::LEASE_KEEP_ALIVE, HeaderMap::new());
             for batch in ids.chunks(100) {
                 for &id in batch {
                     stream.send(&pb::LeaseKeepAliveRequest { id }.encode_to_vec(), false);

@@ -1,4 +1,4 @@
-//! The commands of `nornutl` and `etcdutl`, and the starts of a member.
+//! The commands of `nornutl` and `etcdutl`, and the starts and the stop of a member.
 
 use crate::wide::dataset::{Dataset, Order, Stored};
 use crate::wide::meter::Cost;
@@ -32,6 +32,7 @@ pub(super) fn groups() -> Vec<Group> {
     vec![
         Group::new("utl", Setup::OneMember, commands),
         Group::new("start", Setup::OneMember, starts),
+        Group::new("stop", Setup::OneMember, vec![stop()]),
     ]
 }
 
@@ -107,5 +108,15 @@ fn start_after_restore() -> Row {
         Tool::new(trial, Program::Utl, &line).run().await?;
 
         measure_start(trial, stored).await
+    })
+}
+
+fn stop() -> Row {
+    alone("after writes", async |trial| {
+        let stored = KEYS.ensure(trial).await?;
+        let cost = trial.measure_stop().await?;
+
+        measure_start(trial, stored).await?;
+        Ok(cost)
     })
 }

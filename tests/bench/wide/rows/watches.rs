@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use http::HeaderMap;
 use norn_client::method;
 use norn_proto::etcdserverpb as pb;
 use pb::watch_create_request::FilterType;
@@ -38,10 +39,20 @@ impl Spread {
         trial: &Trial,
         request: impl Fn(usize) -> pb::WatchCreateRequest,
     ) -> Outcome<Watchers> {
+        self.open_with(trial, &HeaderMap::new(), request).await
+    }
+
+    /// Like [`Spread::open`], with these headers on each stream.
+    pub(super) async fn open_with(
+        self,
+        trial: &Trial,
+        headers: &HeaderMap,
+        request: impl Fn(usize) -> pb::WatchCreateRequest,
+    ) -> Outcome<Watchers> {
         let count = self.count(trial);
         let streams = if matches!(self, Spread::OneStream(_)) { 1 } else { count };
 
-        Watchers::open(trial, streams, (0..count).map(request)).await
+        Watchers::open_with(trial, headers, streams, (0..count).map(request)).await
     }
 }
 
