@@ -515,3 +515,9 @@ fn invalid_pem_files_give_descriptive_errors() {
     let error = TrustStore::load(&mixed.cert).unwrap_err().to_string();
     assert!(error.contains("mixed.pem has a PRIVATE KEY between its certificates"), "{error}");
 }
+
+/// Only a variable in `.cargo/config.toml` turns that off, and a new AWS-LC could rename it.
+#[test]
+fn entropy_does_not_come_from_the_jitter_of_the_cpu() {
+    assert!(aws_lc_rs::try_fips_cpu_jitter_entropy().is_err());
+}
