@@ -368,7 +368,7 @@ impl RevisionLog {
             };
 
             run.slot += 1;
-            self.verify_record(segment, slot, &record)?;
+            self.verify_record(segment, slot, record.clone())?;
             run.slots.push(slot.with_offset(run.bytes + copies.len() as u64));
             copies.put_slice(&record);
         }

@@ -642,7 +642,7 @@ impl RevisionLog {
         &self,
         segment: &Segment,
         slot: &Slot,
-        record: &Bytes,
+        record: Bytes,
     ) -> Result<Bytes, RevLogError> {
         record::check_record(slot, record).ok_or_else(|| {
             sometimes!("a revision record is damaged when it is read");
@@ -698,7 +698,7 @@ impl RevisionLog {
             } else {
                 self.read_across_blocks(segment, block, start, len, on_miss)?
             };
-            return record.map(|record| self.verify_record(segment, slot, &record)).transpose();
+            return record.map(|record| self.verify_record(segment, slot, record)).transpose();
         }
 
         // A record within one block is verified once while the block stays cached.
@@ -717,7 +717,7 @@ impl RevisionLog {
             },
         };
 
-        let value = self.verify_record(segment, slot, &record)?;
+        let value = self.verify_record(segment, slot, record)?;
         self.cache().mark_verified(key, start);
         Ok(Some(value))
     }

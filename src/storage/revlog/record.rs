@@ -133,12 +133,7 @@ pub(super) fn encode_batch(
     for RevisionRecord { main, sub, tombstone, value } in batch.revisions {
         let slot = Slot::new(*main, *sub, *tombstone, base + out.len() as u64, value.len());
         let at = out.copied.len();
-        out.copied.put_u32_le(0);
-        out.copied.put_u32_le(slot.len);
-        out.copied.put_i64_le(*main);
-        out.copied.put_i64_le(*sub);
-        let crc = crc32c::crc32c_append(crc32c::crc32c(&out.copied[at + 4..]), value);
-        out.copied[at..at + 4].copy_from_slice(&crc.to_le_bytes());
+        out.copied.extend_from_slice(&record_header(*main, *sub, slot.len, value));
 
         debug_assert_eq!(
             decode_record_header(&out.copied[at..], slot.offset.into()),
@@ -165,6 +160,18 @@ pub(super) fn encode_batch(
     let chain = crc32c::crc32c_append(chain, &out.copied[chained..]);
     out.copied[start + 4..start + 8].copy_from_slice(&chain.to_le_bytes());
     chain
+}
+
+/// The header of a revision record. `len` is the value's length, with the flag of a tombstone.
+fn record_header(main: i64, sub: i64, len: u32, value: &[u8]) -> [u8; RECORD_HEADER_BYTES] {
+    let mut header = [0; RECORD_HEADER_BYTES];
+    header[4..8].copy_from_slice(&len.to_le_bytes());
+    header[8..16].copy_from_slice(&main.to_le_bytes());
+    header[16..].copy_from_slice(&sub.to_le_bytes());
+
+    let crc = crc32c::crc32c_append(crc32c::crc32c(&header[4..]), value);
+    header[..4].copy_from_slice(&crc.to_le_bytes());
+    header
 }
 
 /// The chain value after a whole batch. It covers all bytes except the field that stores it.
@@ -299,13 +306,16 @@ pub(super) fn decode_record_header(mut from: &[u8], offset: u64) -> Option<Slot>
 }
 
 /// The value of a whole record, if `slot` describes this record and its checksum is good.
-pub(super) fn check_record(slot: &Slot, record: &Bytes) -> Option<Bytes> {
+pub(super) fn check_record(slot: &Slot, mut record: Bytes) -> Option<Bytes> {
     let crc = u32::from_le_bytes(record.get(..4)?.try_into().expect("four bytes"));
-    let found = decode_record_header(record, u64::from(slot.offset))?;
+    let found = decode_record_header(&record, u64::from(slot.offset))?;
 
     let is_intact = found.revision() == slot.revision()
         && found.record_len() == record.len()
         && found.is_tombstone() == slot.is_tombstone()
         && crc32c::crc32c(&record[4..]) == crc;
-    is_intact.then(|| record.slice(RECORD_HEADER_BYTES..))
+
+    // Unlike a slice, this does not change the buffer's atomic count of references.
+    record.advance(RECORD_HEADER_BYTES);
+    is_intact.then_some(record)
 }

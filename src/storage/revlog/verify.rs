@@ -195,7 +195,7 @@ impl<'a> ChunkedReader<'a> {
     fn check(&mut self, slot: &Slot) -> Result<(), RevLogError> {
         let at = u64::from(slot.offset);
         let record = self.bytes(at, slot.record_len() as u64)?;
-        match record::check_record(slot, &record) {
+        match record::check_record(slot, record) {
             Some(_) => Ok(()),
             None => Err(corrupt(self.file, at, "damaged revision record")),
         }

@@ -161,7 +161,7 @@ impl RevisionLog {
             else {
                 return Ok(Some((main, sub)));
             };
-            let value = self.verify_record(segment, slot, &record)?;
+            let value = self.verify_record(segment, slot, record)?;
 
             if visit(main, sub, slot.is_tombstone(), &value).is_break() {
                 *paused_scan() = Some(PausedScan { at, chunk });

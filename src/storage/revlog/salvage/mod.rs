@@ -175,7 +175,7 @@ impl SalvagedLog {
         let at = slot.offset as usize;
         let bytes = disk.read_at(file, at as u64, slot.record_len());
         let bytes = bytes.map_err(|error| Damage::at(file, at, error))?;
-        record::check_record(slot, &bytes)
+        record::check_record(slot, bytes)
             .ok_or_else(|| Damage::at(file, at, "a second read returned different bytes"))
     }
 

@@ -195,7 +195,7 @@ fn record_at(bytes: &Bytes, at: usize) -> Option<Slot> {
 pub(super) fn is_intact_record(bytes: &Bytes, slot: &Slot) -> bool {
     let start = slot.offset as usize;
     let end = start + slot.record_len();
-    end <= bytes.len() && record::check_record(slot, &bytes.slice(start..end)).is_some()
+    end <= bytes.len() && record::check_record(slot, bytes.slice(start..end)).is_some()
 }
 
 /// The first bytes of the value of the damaged record at `at`.

@@ -152,7 +152,7 @@ fn load_batch(
     for slot in &segment.slots[first_slot..] {
         let start = (u64::from(slot.offset) - offset) as usize;
         let record = batch.slice(start..start + slot.record_len());
-        let value = record::check_record(slot, &record).ok_or("damaged revision record")?;
+        let value = record::check_record(slot, record).ok_or("damaged revision record")?;
 
         let (main, sub) = slot.revision();
         revisions.push(RevisionRecord { main, sub, tombstone: slot.is_tombstone(), value });
