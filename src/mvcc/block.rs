@@ -102,6 +102,13 @@ impl Block {
         Err(low)
     }
 
+    /// Like [`Block::find`], but tries slot `i` first.
+    pub(crate) fn find_with_hint(&self, key: &[u8], i: usize) -> Result<usize, usize> {
+        let is_hit = i < self.len() && key.strip_prefix(&*self.prefix) == Some(self.suffix(i));
+
+        if is_hit { Ok(i) } else { self.find(key) }
+    }
+
     /// Inserts at the position that [`Block::find`] gave.
     pub(crate) fn insert(&mut self, i: usize, key: &[u8], history: KeyHistory) {
         assert!(self.len() < KEYS_MAX.get(), "a key is added to a block of {}", self.len());

@@ -60,6 +60,26 @@ impl KeyCountDeltas {
         );
     }
 
+    /// Records that these keys were deleted at `main`.
+    pub(crate) fn record_deletions<'k>(
+        &mut self,
+        main: i64,
+        keys: impl ExactSizeIterator<Item = &'k [u8]> + Clone,
+    ) {
+        // If the last of them would evict the first, no earlier revision has a known count, and
+        // copying them would be in vain.
+        let key_bytes: usize = keys.clone().map(<[u8]>::len).sum();
+        if keys.len() > CHANGES_MAX.get() || key_bytes > KEY_BYTES_MAX.get() {
+            *self = KeyCountDeltas::starting_after(main);
+            return;
+        }
+
+        let is_create = false;
+        for key in keys {
+            self.record(main, key, is_create);
+        }
+    }
+
     /// The number of live keys in the range now, minus the number at this main revision. `None`:
     /// the revision is too old.
     pub(crate) fn delta_since(&self, range: &KeyRange, main: i64) -> Option<i64> {
@@ -97,5 +117,19 @@ mod tests {
         deltas.record((1 << 40) + 1, &vec![0; KEY_BYTES_MAX.get() + 1], true);
         assert_eq!(deltas.delta_since(&KeyRange::all(), 1 << 40), None);
         assert_eq!(deltas.delta_since(&KeyRange::all(), (1 << 40) + 1), Some(0));
+    }
+
+    #[test]
+    fn deletion_beyond_the_limit_is_not_copied() {
+        let keys = |count| std::iter::repeat_n(&b"k"[..], count);
+        let mut deltas = KeyCountDeltas::starting_after(7);
+
+        deltas.record_deletions(8, keys(CHANGES_MAX.get()));
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 7), Some(-(CHANGES_MAX.get() as i64)));
+
+        deltas.record_deletions(9, keys(CHANGES_MAX.get() + 1));
+        assert!(deltas.changes.is_empty());
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 8), None);
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 9), Some(0));
     }
 }

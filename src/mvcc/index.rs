@@ -90,12 +90,40 @@ impl KeyIndex {
 
     /// Deletes a key, which must be live.
     pub fn delete(&mut self, key: &[u8], revision: Revision) {
-        self.deletions_end = self.deletions_end.max(revision);
-        self.upsert(
-            key,
-            |history| history.delete(revision),
-            || panic!("delete {revision} of a key that is not in the index"),
-        );
+        self.delete_all([(key, revision)]);
+    }
+
+    /// Deletes keys, which must be live. Consecutive keys of one block share the search for that
+    /// block, and the update of the counts.
+    pub(crate) fn delete_all<'k>(
+        &mut self,
+        deletions: impl IntoIterator<Item = (&'k [u8], Revision)>,
+    ) {
+        let mut deletions = deletions.into_iter().peekable();
+
+        while let Some(&(first, revision)) = deletions.peek() {
+            let Some((position, true)) = self.locate(first) else {
+                panic!("delete {revision} of a key that is not in the index");
+            };
+            let group = self.groups.get_mut(position.group);
+            let block = group.get_mut(position.block);
+
+            let mut hint = position.slot;
+            while let Some(&(key, revision)) = deletions.peek()
+                && let Ok(slot) = block.find_with_hint(key, hint)
+            {
+                block.update(slot, |history| history.delete(revision));
+                self.live_count -= 1;
+                self.deletions_end = self.deletions_end.max(revision);
+
+                hint = slot + 1;
+                deletions.next();
+            }
+
+            group.recount(position.block);
+            self.groups.recount(position.group);
+            self.assert_counts();
+        }
     }
 
     /// Adds one record of the log, while the index is being rebuilt in revision order.
@@ -672,6 +700,36 @@ mod tests {
                 prop_assert_eq!(index.count_live(&range), want);
             }
 
+            check(&index, &model);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn deleting_many_keys_at_once_equals_the_model(
+            is_deleted in prop::collection::vec(prop::bool::weighted(0.8), 1..700),
+        ) {
+            let keys: Vec<_> =
+                (0..is_deleted.len()).map(|i| format!("/{i:04}").into_bytes()).collect();
+            let mut index = KeyIndex::new();
+            let mut model = BTreeMap::new();
+            for (sub, key) in (0..).zip(&keys) {
+                index.put(key, Revision::new(2, sub));
+                model.insert(key.clone(), KeyHistory::new(Revision::new(2, sub), 2, 1));
+            }
+
+            let deleted = keys.iter().zip(is_deleted).filter(|(_, is_deleted)| *is_deleted);
+            let deletions: Vec<_> = (0..)
+                .zip(deleted)
+                .map(|(sub, (key, _))| (&key[..], Revision::new(3, sub)))
+                .collect();
+            for (key, revision) in &deletions {
+                model.get_mut(*key).unwrap().delete(*revision);
+            }
+
+            index.delete_all(deletions);
             check(&index, &model);
         }
     }

@@ -502,36 +502,34 @@ impl WriteTxn<'_> {
 
     /// Deletes the live keys of a range, in key order. Returns their number.
     pub fn delete_range(&mut self, range: &KeyRange) -> usize {
-        // All tombstones are encoded into one buffer. Each record ends with its key, so the key can
-        // be a slice of the same buffer.
-        let mut records = Vec::new();
-        let mut lengths = Vec::new();
-        let mut add = |key: &[u8]| {
-            let start = records.len();
-            encode_tombstone(key, &mut records);
-            lengths.push((records.len() - start, key.len()));
-        };
+        let mut tombstones = Tombstones::default();
         match range {
             KeyRange::Key(key) => {
                 if self.store.index.live(key).is_some() {
-                    add(key);
+                    tombstones.add(key);
                 }
             }
             // `i64::MAX` selects the newest state, which includes this transaction's changes.
             _ => self.store.index.visit(range, i64::MAX, |key, _| {
-                add(key);
+                tombstones.add(key);
                 ControlFlow::Continue(())
             }),
         }
 
-        let mut records = Bytes::from(records);
-        self.changes.reserve(lengths.len());
-        for (record_len, key_len) in &lengths {
-            let record = records.split_to(*record_len);
-            self.delete_live(record.slice(record_len - key_len..), record);
+        self.delete(tombstones)
+    }
+
+    /// Deletes these keys in the given order. That is fastest if they ascend.
+    ///
+    /// # Panics
+    /// A key is not live.
+    pub fn delete_keys(&mut self, keys: &[Bytes]) {
+        let mut tombstones = Tombstones::default();
+        for key in keys {
+            tombstones.add(key);
         }
 
-        lengths.len()
+        self.delete(tombstones);
     }
 
     /// Reads the state that the transaction has made so far.
@@ -611,21 +609,50 @@ impl WriteTxn<'_> {
         Revision::new(self.next_main(), self.changes.len() as i64)
     }
 
-    /// Deletes a live key from the index, and adds its tombstone `record` to the changes.
-    fn delete_live(&mut self, key: Bytes, record: Bytes) {
-        let revision = self.next_revision();
-        self.store.index.delete(&key, revision);
-        let is_create = false;
-        self.store.count_deltas.record(revision.main, &key, is_create);
+    /// Adds the tombstones to the changes, and deletes their keys, which must be live. Returns
+    /// their number.
+    fn delete(&mut self, tombstones: Tombstones) -> usize {
+        let first = self.changes.len();
+        let mut records = Bytes::from(tombstones.records);
 
-        self.changes.push(Change {
-            revision,
-            tombstone: true,
-            key,
-            record,
-            lease: 0,
-            is_create: false,
-        });
+        self.changes.reserve(tombstones.lengths.len());
+        for (record_len, key_len) in tombstones.lengths {
+            let record = records.split_to(record_len);
+            self.changes.push(Change {
+                revision: self.next_revision(),
+                tombstone: true,
+                key: record.slice(record_len - key_len..),
+                record,
+                lease: 0,
+                is_create: false,
+            });
+        }
+
+        let main = self.next_main();
+        let deletions = &self.changes[first..];
+        let keys = deletions.iter().map(|change| &change.key[..]);
+        self.store.index.delete_all(deletions.iter().map(|change| (&*change.key, change.revision)));
+        self.store.count_deltas.record_deletions(main, keys);
+
+        deletions.len()
+    }
+}
+
+/// The records of a deletion, encoded into one buffer. Each record ends with its key, so the key
+/// can be a slice of the same buffer.
+#[derive(Default)]
+struct Tombstones {
+    records: Vec<u8>,
+    /// The length of each record, and that of its key.
+    lengths: Vec<(usize, usize)>,
+}
+
+impl Tombstones {
+    fn add(&mut self, key: &[u8]) {
+        let start = self.records.len();
+        encode_tombstone(key, &mut self.records);
+
+        self.lengths.push((self.records.len() - start, key.len()));
     }
 }
 

@@ -67,28 +67,23 @@ impl Leases {
         watchers: &mut Watchers,
         id: LeaseId,
     ) -> Result<Bytes, Error> {
-        let Some(keys) = state.lessor.keys_of(id.0) else { return Err(Error::LeaseNotFound) };
-        let keys: Vec<Bytes> = keys.iter().cloned().collect();
+        let is_expired = state.lessor.is_expired(id.0, turn.now);
+        let keys = state.lessor.remove(id.0).ok_or(Error::LeaseNotFound)?;
 
         turn.counters.leases_revoked += 1;
         // As in etcd, only the leader counts expired leases, and each lease once, however often its
         // revocation was proposed.
-        if state.lessor.is_expired(id.0, turn.now) {
+        if is_expired {
             turn.counters.leases_expired += 1;
         }
         turn.counters.add(&OpCounts::deletes(keys.len()));
         turn.journal.record_lease_keys(&keys);
 
-        let count = keys.len();
         let mut txn = state.store.write();
-        for key in keys {
-            txn.delete_range(&norn_mvcc::KeyRange::Key(key));
-        }
+        txn.delete_keys(&keys);
         let changes = txn.finish();
-        assert_eq!(changes.len(), count, "keys deleted with {id:?}");
         record_changes(state, watchers, &changes)?;
 
-        state.lessor.remove(id.0);
         state.backend.unset(Table::Lease, id.0.to_be_bytes().to_vec());
 
         let header = state.header();

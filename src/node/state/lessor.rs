@@ -30,6 +30,8 @@ const SPREAD_PER_SECOND: Knob<usize> = Knob::new(750, 3..=8);
 pub(crate) const CHECKPOINT_INTERVAL_MS: Knob<u64> = Knob::new(300_000, 500..=3_000);
 /// Maximum number of checkpoints per proposal.
 pub(crate) const CHECKPOINTS_MAX: Knob<usize> = Knob::new(1000, 1..=4);
+/// A search for one attached key takes as long as a pass over about this many.
+const KEYS_PASSED_PER_SEARCH: usize = 8;
 
 /// Whether a successor could restart a lease's timer with less than its TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,12 +195,17 @@ impl Lessor {
         self.leases.get(&id).map_or((0, 0), |lease| (lease.keys.len(), lease.key_bytes))
     }
 
-    /// Removes a lease, after its keys were deleted.
-    pub fn remove(&mut self, id: i64) {
-        let Some(mut lease) = self.leases.remove(&id) else { return };
+    /// Removes a lease, and returns the keys that were attached to it, in byte order. `None` if
+    /// there is no such lease.
+    pub fn remove(&mut self, id: i64) -> Option<Vec<Bytes>> {
+        let mut lease = self.leases.remove(&id)?;
 
-        for key in &lease.keys {
-            self.keys.remove(key);
+        if lease.keys.len() * KEYS_PASSED_PER_SEARCH >= self.keys.len() {
+            self.keys.retain(|_, other| *other != id);
+        } else {
+            for key in &lease.keys {
+                self.keys.remove(key);
+            }
         }
 
         if let Some(expires) = lease.expires {
@@ -206,6 +213,8 @@ impl Lessor {
         }
         schedule(&mut self.due, &mut lease.due, id, None);
         schedule(&mut self.checkpoints_due, &mut lease.checkpoint_due, id, None);
+
+        Some(lease.keys.into_iter().collect())
     }
 
     /// Attaches a key to the lease of its last put, and detaches it from its old lease. With
@@ -750,5 +759,26 @@ mod tests {
         lessor.promote(later, 0);
         assert_eq!(lessor.time_left(1, later).unwrap().remaining, 699);
         assert_eq!(lessor.renew(1, later), Ok((1000, true)));
+    }
+
+    #[test]
+    fn removal_detaches_only_the_keys_of_its_lease() {
+        // The first lease has half of all keys, or a hundredth.
+        for interval in [2, 100] {
+            let mut lessor = Lessor::new(1);
+            lessor.grant(1, 10, Time::default());
+            lessor.grant(2, 10, Time::default());
+
+            let key = |number: i64| Bytes::from(format!("{number:03}"));
+            let lease_of = |number: i64| if number % interval == 0 { 1 } else { 2 };
+            for number in 0..300 {
+                lessor.attach(&key(number), lease_of(number));
+            }
+            let keys_of = |id| (0..300).filter(move |number| lease_of(*number) == id).map(key);
+
+            assert_eq!(lessor.remove(1), Some(keys_of(1).collect()));
+            assert!(lessor.attached(Bound::Unbounded).map(|(key, _)| key.clone()).eq(keys_of(2)));
+            assert_eq!(lessor.remove(1), None);
+        }
     }
 }
