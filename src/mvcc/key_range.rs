@@ -48,6 +48,11 @@ impl KeyRange {
         }
     }
 
+    /// Whether the ranges have a key in common. An empty range may count as overlapping.
+    pub fn overlaps(&self, other: &KeyRange) -> bool {
+        self.contains(other.start()) || other.contains(self.start())
+    }
+
     /// The part of the range from `key` on, which must be in the range.
     pub(crate) fn rest_from(&self, key: Bytes) -> KeyRange {
         debug_assert!(self.contains(&key), "{self:?} resumes at {key:?}");

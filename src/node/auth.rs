@@ -15,6 +15,7 @@ mod tokens;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use norn_mvcc::KeyRange;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use apply::log_line;
@@ -28,11 +29,22 @@ pub(crate) use tokens::log_index;
 pub(crate) const ROOT: &str = "root";
 
 /// The users who may no longer read what they could.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Affected<'a> {
     All,
     User(&'a str),
-    HoldersOf(&'a str),
+    /// The holders of a role whose permission for these keys has changed.
+    HoldersOf(&'a str, KeyRange),
+}
+
+impl Affected<'_> {
+    /// Whether the change can concern a reader of this range.
+    pub(crate) fn concerns(&self, range: &KeyRange) -> bool {
+        match self {
+            Affected::All | Affected::User(_) => true,
+            Affected::HoldersOf(_, keys) => keys.overlaps(range),
+        }
+    }
 }
 
 /// Identity that comes with a call.

@@ -1,7 +1,9 @@
 //! Applies auth requests and encodes their responses.
 
 use bytes::Bytes;
+use norn_mvcc::KeyRange;
 use norn_proto::authpb;
+use norn_proto::authpb::permission::Type;
 use norn_raft::Index;
 use prost::Message as _;
 
@@ -85,8 +87,19 @@ impl AuthRequest {
             AuthRequest::UserDelete(request) => Some(Affected::User(&request.name)),
             AuthRequest::UserChangePassword(request) => Some(Affected::User(&request.name)),
             AuthRequest::UserRevokeRole(request) => Some(Affected::User(&request.name)),
-            AuthRequest::RoleRevokePermission(request) => Some(Affected::HoldersOf(&request.role)),
-            AuthRequest::RoleGrantPermission(request) => Some(Affected::HoldersOf(&request.name)),
+            AuthRequest::RoleRevokePermission(request) => {
+                let keys = KeyRange::new(request.key.clone(), request.range_end.clone());
+                Some(Affected::HoldersOf(&request.role, keys))
+            }
+            AuthRequest::RoleGrantPermission(request) => {
+                // A grant replaces the type of an earlier one for the same keys.
+                let allows_reads = [Type::Read as i32, Type::Readwrite as i32];
+                let permission =
+                    request.perm.as_ref().filter(|perm| !allows_reads.contains(&perm.perm_type))?;
+
+                let keys = KeyRange::new(permission.key.clone(), permission.range_end.clone());
+                Some(Affected::HoldersOf(&request.name, keys))
+            }
             AuthRequest::Disable(_)
             | AuthRequest::Status(_)
             | AuthRequest::Authenticate(_)
@@ -162,16 +175,36 @@ impl Caller {
 
 #[cfg(test)]
 mod tests {
+    use norn_proto::authpb::Permission;
     use norn_proto::etcdserverpb as pb;
 
     use super::*;
 
     /// A check of all watchers would take as long as a thousand puts.
     #[test]
-    fn grant_affects_only_the_holders_of_its_role() {
-        let grant = pb::AuthRoleGrantPermissionRequest { name: "role".to_owned(), perm: None };
+    fn grant_affects_only_the_holders_of_its_role_and_its_keys() {
+        let range = |key: &'static str, end: &'static str| KeyRange::new(key.into(), end.into());
+        let grant = |kind: Type| {
+            let perm =
+                Permission { key: "c".into(), range_end: "e".into(), perm_type: kind.into() };
+            let name = "role".to_owned();
+            AuthRequest::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
+                name,
+                perm: Some(perm),
+            })
+        };
+        assert_eq!(grant(Type::Read).may_revoke_access(), None);
+        assert_eq!(grant(Type::Readwrite).may_revoke_access(), None);
 
-        let request = AuthRequest::RoleGrantPermission(grant);
-        assert_eq!(request.may_revoke_access(), Some(Affected::HoldersOf("role")));
+        let request = grant(Type::Write);
+        let affected = request.may_revoke_access().unwrap();
+        assert_eq!(affected, Affected::HoldersOf("role", range("c", "e")));
+
+        for (key, end) in [("c", ""), ("d", "z"), ("a", "d"), ("a", "\0")] {
+            assert!(affected.concerns(&range(key, end)), "{key} to {end}");
+        }
+        for (key, end) in [("e", ""), ("a", "c"), ("e", "\0")] {
+            assert!(!affected.concerns(&range(key, end)), "{key} to {end}");
+        }
     }
 }

@@ -175,11 +175,11 @@ impl AuthStore {
         Some(Login { name: caller.name.clone(), password: Some(user.password.clone()) })
     }
 
-    pub(crate) fn affects(&self, affected: Affected<'_>, login: &Login) -> bool {
+    pub(crate) fn affects(&self, affected: &Affected<'_>, login: &Login) -> bool {
         match affected {
             Affected::All => true,
-            Affected::User(name) => login.name == name,
-            Affected::HoldersOf(role) => {
+            Affected::User(name) => login.name == *name,
+            Affected::HoldersOf(role, _) => {
                 self.users.get(&login.name).is_some_and(|user| has_role(user, role))
             }
         }

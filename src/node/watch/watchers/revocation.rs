@@ -35,10 +35,12 @@ impl Watchers {
         // A cancelled watcher may lack events, so its last response names no revision.
         let header = Header { revision: 0, ..*header };
 
-        let watching = self.streams.iter().filter(|(_, state)| !state.watchers.is_empty());
+        let watching = self.streams.iter().filter(|(_, state)| {
+            state.watchers.values().any(|watcher| affected.concerns(&watcher.filter.range))
+        });
         let callers: Vec<(StreamId, Option<Caller>)> = watching
             .filter(|(_, state)| {
-                state.login.as_ref().is_none_or(|login| auth.affects(affected, login))
+                state.login.as_ref().is_none_or(|login| auth.affects(&affected, login))
             })
             .map(|(stream, state)| {
                 (*stream, state.login.as_ref().and_then(|login| auth.renew_login(login)))
