@@ -150,9 +150,16 @@ impl Meter {
 
     /// Whether [`check`](Self::check) should run after an interval.
     pub(crate) fn needs_check(&self, connection: &Connection) -> bool {
-        connection.transferred_bytes() != self.checked
+        let usage = connection.memory_usage();
+
+        // Another task may begin an upload later, without waking the connection. A lone, complete
+        // request rules that out, so a client that calls rarely causes no further wakeup.
+        let may_upload = || usage.stream_count > 1 || connection.has_incomplete_request();
+
+        (connection.transferred_bytes() != self.checked && may_upload())
             || connection.backpressure() != Backpressure::Off
-            || connection.memory_usage().unsent > 0
+            || usage.unsent > 0
+            || self.account.uploads.load(Relaxed) > 0
             // Nothing wakes the connection when an upload is admitted.
             || self.account.waiting.load(Relaxed) > 0
             || self.account.held.sum() >= SHARE_MIN.get()
@@ -194,6 +201,11 @@ mod tests {
 
     /// A connection that has received the beginning of a large request, and has no output left.
     fn connection_with_upload() -> Connection {
+        connection_with_data(0)
+    }
+
+    /// A connection that has received a request's headers, and a DATA frame with these flags.
+    fn connection_with_data(data_flags: u8) -> Connection {
         const DATA: u8 = 0;
         const HEADERS: u8 = 1;
         const SETTINGS: u8 = 4;
@@ -209,7 +221,7 @@ mod tests {
             b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
             frame(SETTINGS, 0, 0, &[]),
             frame(HEADERS, END_HEADERS, 1, &REQUEST_HEAD),
-            frame(DATA, 0, 1, &[0; PROGRESS_BYTES / 2]),
+            frame(DATA, data_flags, 1, &[0; PROGRESS_BYTES / 2]),
         ];
 
         let never = Duration::ZERO;
@@ -241,6 +253,18 @@ mod tests {
 
         let _waiting = Counted::new(&account.waiting);
         assert!(meter.needs_check(&connection));
+    }
+
+    #[test]
+    fn lone_request_needs_a_check_only_while_it_is_incomplete() {
+        const END_STREAM: u8 = 1;
+
+        for (flags, needs_check) in [(0, true), (END_STREAM, false)] {
+            let connection = connection_with_data(flags);
+            let meter = Meter { checked: 0, ..Meter::new(&open_account(), &connection) };
+
+            assert_eq!(meter.needs_check(&connection), needs_check);
+        }
     }
 
     #[test]

@@ -66,6 +66,11 @@ impl Connection {
         }
     }
 
+    /// Whether the client has yet to end a request. The time for this grows with the streams.
+    pub fn has_incomplete_request(&self) -> bool {
+        self.streams.values().any(|stream| !stream.is_read)
+    }
+
     /// Bytes of requests and responses that were transferred so far. Pings do not count.
     pub fn data_bytes(&self) -> u64 {
         self.data_bytes
