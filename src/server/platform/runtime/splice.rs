@@ -40,16 +40,28 @@ async fn copy(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
     while from.read_buf(&mut buffer).await? > 0 {
         to.write_all(&buffer).await?;
 
-        // If there is no descriptor left for a pipe, the buffer carries the rest too.
-        if buffer.len() == buffer.capacity()
-            && let Ok(pipe) = SPARE_PIPE.take().map_or_else(Pipe::new, Ok)
-        {
-            pipe.forward_received(from.as_ref(), to.as_ref()).await?;
-            SPARE_PIPE.set(Some(pipe));
+        if buffer.len() == buffer.capacity() {
+            splice_large_reads(from.as_ref(), to.as_ref()).await?;
         }
         buffer.clear();
     }
     to.shutdown().await
+}
+
+/// Forwards bytes through a pipe, until a wakeup finds fewer than would fill the buffer. A large
+/// response arrives in many bursts, and copying the start of each would cost a packet of its own.
+async fn splice_large_reads(from: &TcpStream, to: &TcpStream) -> io::Result<()> {
+    // If there is no descriptor left for a pipe, the buffer carries the rest too.
+    while let Ok(pipe) = SPARE_PIPE.take().map_or_else(Pipe::new, Ok) {
+        let forwarded = pipe.forward_received(from, to).await?;
+        SPARE_PIPE.set(Some(pipe));
+
+        if forwarded < BUFFER_BYTES {
+            break;
+        }
+        from.readable().await?;
+    }
+    Ok(())
 }
 
 struct Pipe {
@@ -66,16 +78,20 @@ impl Pipe {
         Ok(Pipe { reader, writer })
     }
 
-    /// Forwards bytes until `from` has none waiting. After a success, the pipe is empty. After an
-    /// error or a cancellation it may hold bytes, and must not serve another connection.
-    async fn forward_received(&self, from: &TcpStream, to: &TcpStream) -> io::Result<()> {
+    /// Forwards bytes until `from` has none waiting, and returns their number. After a success, the
+    /// pipe is empty. After an error or a cancellation it may hold bytes, and must not serve
+    /// another connection.
+    async fn forward_received(&self, from: &TcpStream, to: &TcpStream) -> io::Result<usize> {
+        let mut forwarded = 0usize;
+
         loop {
             let received = from.try_io(Interest::READABLE, || splice(from, &self.writer));
             let mut unsent = match received {
-                Ok(0) => return Ok(()),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+                Ok(0) => return Ok(forwarded),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(forwarded),
                 received => received?,
             };
+            forwarded = forwarded.saturating_add(unsent);
 
             while unsent > 0 {
                 unsent -= to.async_io(Interest::WRITABLE, || splice(&self.reader, to)).await?;
@@ -132,6 +148,20 @@ mod tests {
             transfer(&mut client, &mut server, len).await;
             transfer(&mut server, &mut client, len).await;
         }
+    }
+
+    #[tokio::test]
+    async fn large_and_small_bursts_can_alternate() {
+        let (mut client, mut server) = forwarded_connection().await;
+
+        for len in [PIPE_BYTES, PIPE_BYTES, 1, 1, BUFFER_BYTES, 3 * BUFFER_BYTES] {
+            let sent: Vec<u8> = (0..len).map(|index| (index % 251) as u8).collect();
+            let mut received = vec![0; len];
+
+            tokio::try_join!(client.write_all(&sent), server.read_exact(&mut received)).unwrap();
+            assert!(received == sent, "a burst of {len} bytes");
+        }
+        transfer(&mut client, &mut server, 0).await;
     }
 
     #[tokio::test]
