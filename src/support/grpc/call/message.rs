@@ -49,6 +49,30 @@ pub fn check_len(len: usize, bytes_max: usize) -> Result<(), ErrorStatus> {
     Err(ErrorStatus { code: RESOURCE_EXHAUSTED, message })
 }
 
+/// A complete message as it has arrived, which may be compressed.
+#[derive(Debug)]
+pub struct ReceivedMessage {
+    flag: u8,
+    bytes: Bytes,
+    compression: Compression,
+    bytes_max: usize,
+}
+
+impl ReceivedMessage {
+    /// The length of the message if it is compressed, and otherwise 0.
+    pub fn compressed_len(&self) -> usize {
+        if self.flag == 0 { 0 } else { self.bytes.len() }
+    }
+
+    /// Returns the uncompressed message.
+    ///
+    /// # Errors
+    /// It cannot be decompressed, or is too long afterwards.
+    pub fn decompress(self) -> Result<Bytes, ErrorStatus> {
+        self.compression.decompress(self.flag, self.bytes, self.bytes_max)
+    }
+}
+
 /// Splits a request body into messages.
 pub struct MessageDecoder {
     buffer: BytesMut,
@@ -104,6 +128,11 @@ impl MessageDecoder {
     /// Returns the next complete message. A length over the limit is rejected before memory is
     /// reserved for it.
     pub fn next_message(&mut self) -> Result<Option<Bytes>, ErrorStatus> {
+        self.next_received()?.map(ReceivedMessage::decompress).transpose()
+    }
+
+    /// Like [`next_message`](Self::next_message), but leaves the decompression to the caller.
+    pub fn next_received(&mut self) -> Result<Option<ReceivedMessage>, ErrorStatus> {
         let head = self.buffered();
         if head.len() < PREFIX_BYTES {
             return Ok(None);
@@ -116,18 +145,17 @@ impl MessageDecoder {
             return Ok(None);
         }
 
-        if let Some(chunk) = &mut self.single_chunk {
+        let bytes = if let Some(chunk) = &mut self.single_chunk {
             chunk.advance(PREFIX_BYTES);
-            let message = chunk.split_to(len);
-            if chunk.is_empty() {
-                self.single_chunk = None;
-            }
-            return self.compression.decompress(flag, message, self.bytes_max).map(Some);
-        }
+            chunk.split_to(len)
+        } else {
+            self.buffer.advance(PREFIX_BYTES);
+            self.buffer.split_to(len).freeze()
+        };
+        self.single_chunk.take_if(|rest| rest.is_empty());
 
-        self.buffer.advance(PREFIX_BYTES);
-        let message = self.buffer.split_to(len).freeze();
-        self.compression.decompress(flag, message, self.bytes_max).map(Some)
+        let MessageDecoder { compression, bytes_max, .. } = *self;
+        Ok(Some(ReceivedMessage { flag, bytes, compression, bytes_max }))
     }
 }
 
