@@ -113,7 +113,7 @@ impl MessageReader {
     }
 }
 
-#[cfg(all(test, not(madsim)))]
+#[cfg(test)]
 mod tests {
     use std::future::poll_fn;
     use std::io::Write as _;
