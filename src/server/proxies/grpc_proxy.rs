@@ -13,7 +13,6 @@ mod member_streams;
 mod member_watch;
 mod namespace;
 mod options;
-mod pacer;
 mod progress;
 mod range_cache;
 mod registration;
@@ -36,7 +35,6 @@ use prost::Message;
 use self::calls::UnaryProxy;
 use self::namespace::Namespace;
 use self::options::{FLAGS, Options};
-use self::pacer::Pacer;
 use self::shared_watches::SharedWatches;
 use crate::admission::connection_limiter::ConnectionLimiter;
 use crate::client_api::http2::Http2Limits;
@@ -55,8 +53,6 @@ use crate::proxies::{command_flags, discovered_endpoints};
 struct Proxy {
     calls: UnaryProxy,
     watches: Rc<SharedWatches>,
-    /// Paces new watch streams, which arrive by the thousand when clients reconnect.
-    new_streams: Pacer,
     http2_limits: Http2Limits,
     request_bytes_max: usize,
     pprof_enabled: bool,
@@ -166,7 +162,6 @@ fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, ErrorKind>
     Ok(Proxy {
         calls,
         watches,
-        new_streams: Pacer::default(),
         http2_limits: options.http2_limits,
         request_bytes_max: options.request_bytes_max,
         pprof_enabled: options.pprof_enabled,

@@ -15,7 +15,6 @@ use norn_proto::v3electionpb::{LeaderRequest, LeaderResponse};
 use prost::Message;
 
 use super::client_streams::{self, RequestMessages};
-use super::member_streams::WATCH_PATH;
 use super::{Proxy, http_endpoints, renewals, watch_stream};
 use crate::admission::connection_limiter::ConnectionLimiter;
 use crate::client_api::grpc::streams::decode;
@@ -95,7 +94,10 @@ async fn serve_connection(
             {
                 return invalid.send(respond);
             }
-            task::spawn_local(start_request(Rc::clone(&proxy), request, respond));
+            // A request that is not valid HTTP is reset, because `respond` is dropped.
+            if let Some(request) = request.into_http() {
+                task::spawn_local(serve_request(Rc::clone(&proxy), request, respond));
+            }
         };
         // Boxed for the same reason as in `listen`.
         Box::pin(http2::serve_requests(flush.into_parts(), limits, stop, None, Rc::new(accept)))
@@ -122,18 +124,6 @@ async fn serve_connection(
         }
     };
     flush.run_until_stalled(served, WRITE_STALL_TIMEOUT).await;
-}
-
-/// A new watch stream waits for its round before anything is allocated for it.
-async fn start_request(proxy: Rc<Proxy>, request: http2_stream::Request, respond: Responder) {
-    if request.head.path() == WATCH_PATH.as_bytes() {
-        proxy.new_streams.pass().await;
-    }
-
-    // A request that is not valid HTTP is reset, because `respond` is dropped.
-    if let Some(request) = request.into_http() {
-        Box::pin(serve_request(proxy, request, respond)).await;
-    }
 }
 
 async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut respond: Responder) {

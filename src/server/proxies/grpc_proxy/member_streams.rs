@@ -13,7 +13,7 @@ use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 use crate::connections::reply::Status;
 use crate::platform::runtime::task;
 
-pub(crate) const WATCH_PATH: &str = "/etcdserverpb.Watch/Watch";
+const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// Watches on one stream. A member checks them all for each progress request.
 const WATCHES_MAX: Knob<usize> = Knob::new(4_096, 1..=8);
 
@@ -34,7 +34,7 @@ impl StreamHeaders {
         if self.needs_leader {
             headers.insert(HAS_LEADER, HeaderValue::from_static("true"));
         }
-        UpstreamCall::for_client(WATCH_PATH, &headers)
+        UpstreamCall::for_client(PATH, &headers)
     }
 }
 
