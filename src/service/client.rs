@@ -314,14 +314,11 @@ impl Shared {
             // A smaller future makes many concurrent local calls cheaper.
             Route::Remote(endpoints) => Box::pin(endpoints.call(request)).await?,
             Route::Local(inputs) => {
-                let (responder, response) = oneshot::channel();
+                let room = inputs.reserve().await;
+                let room = room.map_err(|_| Failure::unsent(CallError::Stopped, true))?;
 
-                match inputs.reserve().await {
-                    Ok(room) => {
-                        room.send(Input::Request(request.clone(), Responder::Local(responder)))
-                    }
-                    Err(_) => drop(responder),
-                }
+                let (responder, response) = oneshot::channel();
+                room.send(Input::Request(request.clone(), Responder::Local(responder)));
 
                 let stopped =
                     Failure { error: CallError::Stopped, is_final: true, may_have_arrived: true };
