@@ -161,9 +161,10 @@ fn encode_checked(state: Replicated) -> Result<Bytes, Unsavable> {
     let mut data = Vec::new();
     state.save(&mut Out::whole(&mut data)).map_err(Unsavable::Serialize)?;
 
-    let (data, program) = (Bytes::from(data), state.program.clone());
+    let program = state.program.clone();
     drop(state);
 
+    let data = Bytes::from(data);
     Replicated::restore(&program, &mut Pieces::whole(data.clone())).map_err(Unsavable::of)?;
     Ok(data)
 }

@@ -85,8 +85,9 @@ impl ThreadedDisk {
 
         let writable = Mutex::new(Some(LockedDir { files: files.another_queue(), lock }));
         let for_jobs = Arc::new(JobFiles { reader: files.reader(), writable });
+        let _fence = Fence(for_jobs.clone());
 
-        let (threads, _fence) = ([log_thread, bulk_thread], Fence(for_jobs.clone()));
+        let threads = [log_thread, bulk_thread];
         Ok(ThreadedDisk { files, log, bulk, completions, threads, progress, for_jobs, _fence })
     }
 

@@ -173,7 +173,8 @@ impl Host {
     fn systemctl(&mut self, arguments: &str) {
         let expanded = self.shell.sh(&format!("echo {arguments}"));
         let words: Vec<&str> = expanded.split_whitespace().collect();
-        let (verb, unit) = (words[0], words[words.len() - 1]);
+        let verb = words[0];
+        let unit = words[words.len() - 1];
 
         let is_running = self.units.contains_key(unit);
         let (stops, starts) = match verb {
